@@ -28,7 +28,7 @@ programs=("${@:2}")
 for program in "${programs[@]}"; do
   case $program in
     prometheus) go -C "$oracle" build -tags remove_all_sd -o "$peers/" github.com/prometheus/prometheus/cmd/prometheus ;;
-    victoria-metrics | vmctl) build github.com/VictoriaMetrics/VictoriaMetrics v1.154.1 "app/$program" ;;
+    victoria-metrics | vmagent | vmctl) build github.com/VictoriaMetrics/VictoriaMetrics v1.154.1 "app/$program" ;;
     thanos) build github.com/thanos-io/thanos v0.42.5 cmd/thanos netgo,slicelabels ;;
     cortex) build github.com/cortexproject/cortex v1.21.1 cmd/cortex netgo,slicelabels ;;
     *) echo "unknown program $program" >&2 && exit 2 ;;

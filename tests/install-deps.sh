@@ -11,7 +11,7 @@
 #   debian    Prometheus 2, node_exporter and Alertmanager, unpacked without root. Only the two
 #             templates of Alertmanager are installed on the system.
 #   chromium  Chromium, the only program that is installed on the system
-#   peers     VictoriaMetrics and Cortex, which only the long tier uses
+#   peers     VictoriaMetrics, vmagent and Cortex, which only the long tier uses
 #   sloth     Sloth, which generates SLO rules for `make fleet` and for a benchmark
 #
 # By default, all groups except `peers` and `sloth` are installed, in parallel. A group is skipped
@@ -94,7 +94,7 @@ install_go() {
 
 install_peers() {
   have go || skip "install Go 1.21 or later (https://go.dev/dl)"
-  bash "$tests/../benches/peers.sh" "$tools/bin" victoria-metrics cortex
+  bash "$tests/../benches/peers.sh" "$tools/bin" victoria-metrics vmagent cortex
 }
 
 install_sloth() {

@@ -564,13 +564,14 @@ paths:
       operationId: postWrite
       tags: [Ingestion]
       summary: "Ingest samples with remote write 1.0 or 2.0."
-      description: "The content type of version 2.0 may have the parameter `mode`: `none`, `stateless` or `stateless-st`."
+      description: "The content encoding is `snappy` or `zstd`. Refused samples cause status 400, or 409 for vmagent's protocol. The content type of version 2.0 may have the parameter `mode`: `none`, `stateless` or `stateless-st`."
       requestBody:
         content:
           application/x-protobuf: {schema: {type: string, format: binary}}
       responses:
         '204': {description: All samples are durable.}
         '400': {$ref: '#/components/responses/Text'}
+        '409': {$ref: '#/components/responses/Text'}
         '413': {$ref: '#/components/responses/Text'}
         '415': {$ref: '#/components/responses/Text'}
         '429': {$ref: '#/components/responses/Text'}
@@ -648,6 +649,7 @@ paths:
       responses:
         '204': {description: All samples are durable.}
         '400': {$ref: '#/components/responses/Text'}
+        '409': {$ref: '#/components/responses/Text'}
         '413': {$ref: '#/components/responses/Text'}
         '415': {$ref: '#/components/responses/Text'}
         '429': {$ref: '#/components/responses/Text'}
@@ -663,6 +665,7 @@ paths:
       responses:
         '204': {description: All samples are durable.}
         '400': {$ref: '#/components/responses/Text'}
+        '409': {$ref: '#/components/responses/Text'}
         '413': {$ref: '#/components/responses/Text'}
         '415': {$ref: '#/components/responses/Text'}
         '429': {$ref: '#/components/responses/Text'}
@@ -1027,6 +1030,32 @@ paths:
         - name: limit
           in: query
           description: "Maximum number of label values, from 1 to 10000. The values with the most series are returned."
+          schema: {type: integer, minimum: 1, maximum: 10000, default: 10}
+      responses:
+        '200': {$ref: '#/components/responses/Success'}
+        default: {$ref: '#/components/responses/Error'}
+  /status/unused_metrics:
+    get:
+      operationId: getStatusUnusedMetrics
+      tags: [Status]
+      summary: "Return the usage of the metrics that no query or rule has read for a period."
+      description: >-
+        The response has the fields of `/api/v1/status/usage`, without `lastQueriedMs`. `total` and
+        `count` cover the unused metrics, and `all` has the series and bytes of all selected
+        metrics. Drop the metrics only if `complete` is true. Otherwise, `caveats` lists the reasons
+        why Varve may have missed reads.
+      parameters:
+        - $ref: '#/components/parameters/period'
+        - $ref: '#/components/parameters/start'
+        - $ref: '#/components/parameters/end'
+        - $ref: '#/components/parameters/offset'
+        - name: "match[]"
+          in: query
+          description: "A single selector for the series to count. Defaults to all series. A read of any series makes its metric used."
+          schema: {type: string}
+        - name: limit
+          in: query
+          description: "Maximum number of metrics, from 1 to 10000. The metrics with the most series are returned."
           schema: {type: integer, minimum: 1, maximum: 10000, default: 10}
       responses:
         '200': {$ref: '#/components/responses/Success'}
@@ -1417,6 +1446,11 @@ components:
       in: query
       description: "Offset of the comparison range into the past, as a duration or seconds. Defaults to the length of the range."
       schema: {type: string}
+    period:
+      name: "period"
+      in: query
+      description: "Length of the period without reads, which ends now, as a duration or seconds. Defaults to 30 days."
+      schema: {type: string}
     by:
       name: "by"
       in: query
@@ -1536,7 +1570,7 @@ components:
     count_method:
       name: "count_method"
       in: query
-      description: "`inmemory` (default) counts all series in memory. `active` counts only the series with a sample in the last 20 minutes."
+      description: "`inmemory` (default) counts all series in memory. `active` counts only the *sampled* series, which have a sample in the last 20 minutes. These include ended series, which do not count toward limits."
       schema: {enum: [inmemory, active], default: inmemory}
     label_names:
       name: "label_names[]"

@@ -1,6 +1,7 @@
 // Visits every page of the web UI, directly and behind two kinds of proxies. Arguments: the URL of a server
 // with the data that tests/system/pages.rs writes, and the server's path prefix.
 
+import assert from "node:assert/strict";
 import { createServer, request } from "node:http";
 
 import { run, session } from "./browser.mjs";
@@ -25,7 +26,7 @@ async function proxy(path) {
 
 /** Visits every page of the UI at `base`. */
 async function visit(base) {
-  const { page, see, go, step, close } = await session(base);
+  const { page, see, go, press, step, close } = await session(base);
 
   await step("senders", async () => {
     await page.goto(base);
@@ -52,6 +53,13 @@ async function visit(base) {
     await see(".query-stats", "complete");
     await page.getByRole("button", { name: "Table" }).click();
     await see("tbody tr", /eu-2.*\d/);
+    await press("JSON");
+    await page.waitForURL(/g0.tab=json/);
+    await page.reload();
+    const { data } = JSON.parse(await page.locator(".output pre").textContent());
+    assert.deepEqual(data.result.map(({ metric }) => metric.cluster).sort(), ["eu-1", "eu-2", "us-1"]);
+    // The sender in us-1 is down.
+    await see("nav a", /^Health[1-9]/);
     await page.getByRole("button", { name: "Explain" }).click();
     await see("tbody tr", "sum by (cluster) (requests_total)");
     await page.getByRole("button", { name: "Run and measure" }).click();
@@ -70,6 +78,7 @@ async function visit(base) {
 
   await step("alerts", async () => {
     await go("Alerts");
+    await see(".alerts thead", /Alert.*State.*Severity.*Cluster/s);
     await see("tbody", /TooManyRequests.*firing.*eu-1.*The cluster eu-1 is busy/s);
     // An alert that a Prometheus server wrote as an ALERTS series.
     await see("tbody", /PodRestarts.*pod=a.*pending.*eu-2/s);
@@ -85,6 +94,8 @@ async function visit(base) {
     await see(".problems li", "us-1");
     await see("dl", "Version");
     await see("[aria-label='Disks and compaction'] tbody tr", /\d+ % of.*completed/s);
+    assert.ok(await page.getByLabel("Memory", { exact: true }).isHidden());
+    await page.getByText("Memory of this process").click();
     await see("[aria-label=Memory] tbody tr", /head\s*\d/);
   });
 
@@ -105,6 +116,11 @@ async function visit(base) {
     await see("tbody tr[data-key=requests_total]", /requests_total.*\d (B|KiB).*within 1h/s);
     await page.getByLabel("Drop requests_total").check();
     await see("pre", "regex: 'requests_total'");
+    // The server is younger than the period.
+    await page.getByLabel("Usage").selectOption("1d");
+    await see("p.warning", "no rule is generated");
+    await page.locator("tr[data-key=requests_total], aside pre").first().waitFor({ state: "detached" });
+    await page.getByLabel("Usage").selectOption("");
     await page.getByRole("button", { name: "Clusters" }).click();
     await see("tbody tr[data-key=eu-2]", /\d (B|KiB)/);
     await page.getByRole("button", { name: "Label" }).click();
@@ -133,6 +149,7 @@ async function visitUnderTenantPrefixes(base) {
       await page.goto(`${base}${path}/health`);
       await see("tbody .state", /^up$/);
       await see(".problems li", "us-1");
+      await page.getByText("Memory of this process").click();
       await see("[aria-label=Memory] tbody tr", /head\s*\d/);
       await page.goto(`${base}${path}/tenants`);
       await page.getByRole("link", { name: "anonymous" }).waitFor();

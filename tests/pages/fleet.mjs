@@ -15,6 +15,8 @@ await run(async () => {
     await see("tbody tr:nth-child(1)", /samples refused\s*prod-eu-west-1-01.*metric_series_limit/s);
     await see("tbody tr:nth-child(2)", /replica (behind|down)\s*prod-ap-southeast-2-01/);
     assert.equal(await rows("2 servers").count(), 20);
+    const graph = await page.locator("tbody tr:nth-child(3) .sparkline polygon").boundingBox();
+    assert.ok(graph.width > 50 && graph.height > 10, `the rate graph is empty: ${JSON.stringify(graph)}`);
     await assertFits();
     assert.ok((await page.locator(".senders").boundingBox()).height < 700, "all clusters fit on the screen");
     await press("2 servers", rows("prod-eu-west-1-01"));
@@ -24,7 +26,7 @@ await run(async () => {
 
   await step("Watchdog alerts share the last row", async () => {
     await go("Alerts");
-    await see(".alerts tbody:first-child", "HighErrorRate");
+    await see(".alerts tbody:first-of-type", "HighErrorRate");
     await see(".alerts tbody:last-child", /Watchdog\s*20 alerts in 20 clusters/);
     assert.equal(await page.locator(".alerts tbody:last-child tr").count(), 1);
     await assertFits();
@@ -49,6 +51,13 @@ await run(async () => {
     // Each cluster has a copy of the rule, and several copies can be among the heaviest rules.
     await press("Block…", page.locator("[aria-label^='Heaviest rules'] tr", { hasText: /http_requests_total.*rule/s }).first());
     await see("dialog .warning", "disables the rule");
+  });
+
+  await step("the server names the runbook of a problem", async () => {
+    await see("nav a", /^Health[1-9]/);
+    await page.goto(`${base}health`);
+    await press("VarveSeriesLimitReached");
+    await see("dialog", /series limit.*Fix/s);
   });
 
   await step("a range keeps its unit", async () => {

@@ -129,10 +129,19 @@ await run(async () => {
     assert.equal(await page.locator(".problems > li", { hasText: "us-1" }).count(), 1);
   });
 
+  await step("runbook", async () => {
+    await page.getByRole("button", { name: "VarveBlocksQuarantined" }).first().click();
+    await see("dialog strong", "Fix");
+    assert.equal(await page.locator("dialog strong", { hasText: "Fix" }).count(), 1);
+    assert.equal(await page.locator("dialog a").count(), 0, "Varve does not serve the linked pages");
+    await press("Close");
+  });
+
   await step("layout", async () => {
     for (const path of ["", "alerts", "health", "activity", "series?tenant=shop", "blocks", "tenants"]) {
       await page.goto(base + path);
       await page.locator("tbody tr").first().waitFor();
+      if (path === "health") await page.getByText("Memory of this process").click();
       if (path === "health") await see("[aria-label=Memory] tbody", "head");
       if (path.startsWith("series")) await page.getByLabel(`Drop ${metric}`).check();
       if (path.startsWith("series")) await see("aside", "Or limit");

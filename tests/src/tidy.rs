@@ -211,6 +211,21 @@ fn markdown_links_point_to_existing_files() {
 }
 
 #[test]
+fn problems_name_existing_runbooks() {
+    let runbooks = read(&root().join("docs/operations/runbooks.md"));
+    let alert_name = Regex::new(r#""(Varve[A-Z]\w+)""#).expect("a valid pattern");
+    let mut violations = Vec::new();
+    for path in ["rs", "ts"].into_iter().flat_map(files) {
+        for (_, [name]) in alert_name.captures_iter(&read(&path)).map(|found| found.extract()) {
+            if !runbooks.contains(&format!("\n## {name}\n")) {
+                violations.push(format!("{} names {name}, which has no runbook", path.display()));
+            }
+        }
+    }
+    assert_no_violations(violations);
+}
+
+#[test]
 fn source_files_contain_no_todo_markers() {
     let markers = ["TODO", "FIXME", "XXX", "todo!(", "unimplemented!("];
     let mut violations = Vec::new();

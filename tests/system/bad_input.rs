@@ -157,7 +157,7 @@ fn invalid_requests(protocol: &'static str) -> Vec<Case> {
         ("Content-Type", "application/json", "content type \"application/json\""),
         ("Content-Type", "application/x-protobuf;proto=prometheus.Other", "content type"),
         ("Content-Encoding", "gzip", "content encoding \"gzip\""),
-        ("Content-Encoding", "zstd", "content encoding \"zstd\""),
+        ("Content-Encoding", "br", "content encoding \"br\""),
     ] {
         let mut headers = vec![("Content-Type", protocol), ("Content-Encoding", "snappy")];
         headers.retain(|(n, _)| *n != name);

@@ -6,6 +6,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use prost::Message;
 use serde_json::Value;
 use varve_runtime::{Clock, SystemClock};
 use varve_tests::http::{self, Response};
@@ -206,7 +207,7 @@ fn path_variants_flags_and_long_help_texts_are_supported() {
         unit: String::new(),
     };
     let sent = v1::WriteRequest { metadata: vec![metadata], ..Default::default() };
-    write(&varve, "/api/v1/write", &[TEAM], compress(&prost::Message::encode_to_vec(&sent)));
+    write(&varve, "/api/v1/write", &[TEAM], compress(&sent.encode_to_vec()));
     let stored = get(&varve, "/api/v1/metadata?metric=sent", &[TEAM]).json();
     let stored = stored["data"]["sent"][0]["help"].as_str().unwrap_or_default().to_owned();
     assert!(help.starts_with(&stored) && (2000..=2048).contains(&stored.len()), "{}", stored.len());
@@ -247,11 +248,19 @@ fn requests_of_other_senders_get_the_documented_responses() {
     let varve =
         Varve::new(BINARY, "varve", dir.path()).config("ingester: {cut_delay: 100y}").started();
 
-    // vmagent falls back to Snappy after this status.
+    // vmagent would stop using zstd after a 400. Other senders get the status of the specification.
     let zstd = [("Content-Encoding", "zstd"), ("X-VictoriaMetrics-Remote-Write-Version", "1")];
-    let empty_frame = b"\x28\xb5\x2f\xfd\x20\x00\x01\x00\x00".to_vec();
-    let first_write = http::client().post(varve.write_url()).body(empty_frame);
-    assert_eq!(http::send(with_headers(first_write, &zstd)).status, 415);
+    for (name, headers, status) in
+        [("__name__", &zstd[..], 204), ("job", &zstd[..], 409), ("job", &zstd[..1], 400)]
+    {
+        let timeseries = vec![series(&[(name, "from_vmagent")], &[(1_700_000_000_000, 1.0)])];
+        let plain = v1::WriteRequest { timeseries, ..Default::default() }.encode_to_vec();
+        // A frame with one uncompressed block and no content size.
+        let block_header = ((plain.len() << 3) | 1).to_le_bytes();
+        let frame = [&b"\x28\xb5\x2f\xfd\0\0"[..], &block_header[..3], &plain].concat();
+        let request = with_headers(http::client().post(varve.write_url()).body(frame), headers);
+        assert_eq!(http::send(request).status, status, "{name} {headers:?}");
+    }
 
     // Vector's default health check, and the recommended one.
     assert_eq!(["/api/v1/write", "/-/ready"].map(|path| get(&varve, path, &[]).status), [405, 200]);
@@ -277,6 +286,7 @@ fn requests_of_other_senders_get_the_documented_responses() {
         "values": [[1_700_000_000, "7"]],
     }]);
     assert_eq!(query("idle_bucket[1h]").json()["data"]["result"], expected);
+    assert_eq!(query("from_vmagent").json()["data"]["result"][0]["value"][1], "1");
     assert_eq!(query("default_rollup(ALERTS_FOR_STATE[1h])").status, 400);
 }
 

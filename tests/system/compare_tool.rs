@@ -70,9 +70,10 @@ fn compare_reports_differences_by_panel() {
     assert!(!succeeded);
     for part in [
         "Shop / Errors: ",
-        "1 series that only the new server has",
+        "Series that only the new server has: 1",
         "pod=\"b\"",
-        "points differ, first",
+        "Values that differ: 1",
+        "typical difference +100.0%, largest",
     ] {
         assert!(stdout.contains(part), "expected {part:?} in {stdout}");
     }
@@ -131,7 +132,7 @@ fn compare_succeeds_only_if_it_has_compared_data() {
     let report = std::fs::read_to_string(dir.path().join("report.html")).expect("read the report");
     assert!(report.contains("&lt;Up&gt;") && report.contains("values from 1 to 2"), "{report}");
     check(&format!("--end {} --samples up{{cluster='a'}}", END / 1000), true, "1 match");
-    check(&format!("--end {} --samples up", END / 1000), false, "30 of 60 points differ");
+    check(&format!("--end {} --samples up", END / 1000), false, "1 of 2 series");
     let misspelled = format!("--end {} --samples up{{cluster='a'}} --samples upp", END / 1000);
     check(&misspelled, false, "--samples upp selects no data");
     // Series that become equal without the ignored label are all compared.

@@ -14,7 +14,7 @@ use varve_model::{
 use varve_runtime::{Clock, SystemClock, random_bytes};
 use varve_tests::http::{get, post};
 use varve_tests::remote_write::{body, send, series};
-use varve_tests::varve::Varve;
+use varve_tests::varve::{NO_RETENTION_DELAY, Varve};
 use varve_tsdb::block::{BlockMeta, BlockWriter, ThanosMeta};
 use varve_tsdb::{Chunk, StartTimestamps, chunks};
 use varve_wire::prompb::v1;
@@ -110,8 +110,12 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
+        Self::with_config(CONFIG)
+    }
+
+    fn with_config(config: &str) -> Self {
         let dir = tempfile::tempdir().expect("create a directory");
-        let varve = Varve::new(BINARY, "varve", dir.path()).config(CONFIG).started();
+        let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
         let (bucket, source) = (varve.data_dir().join("bucket"), dir.path().join("source"));
         Self { varve, bucket, source, dir }
     }
@@ -332,6 +336,64 @@ fn label_checks_cover_every_stream_of_earlier_imports_and_merged_blocks() {
         assert!(error.contains("has kept the replica label"), "{error}");
         fixture.varve.compact(&[("force", "true")]);
     }
+}
+
+#[test]
+fn another_source_with_the_same_labels_and_period_is_reported() {
+    let fixture = Fixture::new();
+    let write = |day: i64, external_labels: &[(&str, &str)]| {
+        let start = MIDNIGHT + day * DAY + 1_000;
+        Scraper { start, external_labels }.write_block(&fixture.source, 0..10);
+    };
+    let warns = |flags: &[&str]| {
+        fixture.import(&[flags, &["--dry-run"]].concat()).contains("from another source")
+    };
+    write(0, &[("site", "a"), ("prometheus_replica", "0")]);
+    write(0, &[("site", "a"), ("prometheus_replica", "1")]);
+    write(0, &[("site", "b")]);
+    write(1, &[("site", "c")]);
+    let merge = "--replica-label=site";
+    let first = fixture.import(&["--select={prometheus_replica='0'}", merge]);
+    for (selector, is_merged) in
+        [("prometheus_replica='1'", false), ("site='b'", true), ("site='c'", false)]
+    {
+        assert_eq!(warns(&[&format!("--select={{{selector}}}"), merge]), is_merged, "{selector}");
+    }
+    assert!(!warns(&["--select={site='b'}"]));
+
+    // The data directory of another server, or the directory of another tenant, has no labels.
+    std::fs::remove_dir_all(&fixture.source).expect("remove the source");
+    write(0, &[]);
+    fixture.varve.compact(&[("force", "true")]);
+    assert!(warns(&[]) && !warns(&["--external-label=site=d"]) && !warns(&["--tenant=other"]));
+    fixture.undo(&first, &[]).expect("undo");
+    assert!(!warns(&[]));
+}
+
+#[test]
+fn second_replica_reports_the_expired_windows_that_it_cannot_complete() {
+    let limits = CONFIG.replace("rollups_after: 1d", "rollups_after: 1d, raw_retention: 30d");
+    let fixture = Fixture::with_config(&format!("{NO_RETENTION_DELAY}{limits}"));
+    let a = Scraper { start: MIDNIGHT + 1_000, external_labels: &[("prometheus_replica", "a")] };
+    let b = Scraper { start: MIDNIGHT + 11_000, external_labels: &[("prometheus_replica", "b")] };
+    // Server A lacks the middle of hour 1, all of hour 3, and the half of hour 4 that server B has.
+    for (scraper, scrapes) in [(a, 0..80), (a, 90..180), (a, 240..270), (b, 0..240), (b, 270..300)]
+    {
+        scraper.write_block(&fixture.source, scrapes);
+    }
+    let first = fixture.import(&["--select={prometheus_replica='a'}"]);
+    let second = ["--select={prometheus_replica='b'}", "--dry-run"];
+    assert!(!fixture.import(&second).contains("warning"));
+    fixture.varve.compact(&[("force", "true")]);
+    let output = fixture.import(&second);
+    assert!(output.contains("warning: 4 partly filled rollup windows"), "{output}");
+
+    fixture.undo(&first, &[]).expect("undo");
+    assert!(!fixture.import(&[]).contains("warning"));
+    fixture.varve.compact(&[("force", "true")]);
+    fixture.assert_scrapes(300, MIDNIGHT + DAY);
+    let output = fixture.import(&second);
+    assert!(!output.contains("warning"), "{output}");
 }
 
 #[test]

@@ -6,6 +6,7 @@ use varve_runtime::{Clock, SystemClock};
 use varve_testkit::blocks::sample_blocks;
 use varve_tests::certificates::Authority;
 use varve_tests::http;
+use varve_tests::prometheus::Prometheus;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
 
@@ -109,4 +110,43 @@ fn import_applies_the_relabeling_of_the_tenant() {
     let result =
         &http::get(&varve.url("/api/v1/query"), &[("query", query)]).json()["data"]["result"];
     assert!(result[0]["value"][1] == "40" && result[1].is_null(), "{result}");
+}
+
+#[test]
+fn plan_shows_the_external_labels_that_the_series_of_prometheus_get() {
+    let fixture = Fixture::new();
+    let config = "global: {external_labels: {cluster: eu, prometheus_replica: a}}";
+    let Some(server) = Prometheus::start("source", fixture.dir.path(), config, "") else { return };
+    let now = SystemClock.now_ms();
+    let request = body(vec![series(&[("__name__", "up")], &[(now - 1000, 1.0)])]);
+    assert_eq!(send(&server.write_url(), "anonymous", request).status, 204);
+    let start = format!("--start={}", now / 1000 - 60);
+    let flags = [&start, "--external-label=cluster=us", "--external-label=zone=z"];
+    let output = fixture.import(Path::new(&server.url("")), &flags);
+    assert!(output.contains(" {cluster=\"eu\", zone=\"z\"}\n"), "{output}");
+    let stored = read(&fixture.varve().url("/api/v1/read"));
+    assert_eq!(Vec::from_iter(stored.keys()), [r#"__name__="up",cluster="eu",zone="z","#]);
+}
+
+#[test]
+fn repeated_match_imports_each_matching_series_once() {
+    let (old, new) = (Fixture::new(), Fixture::new());
+    let blocks = kind_dir(&sample_blocks(), "thanos-raw");
+    let range = ["--start=2026-12-01T01:00:00Z", "--end=2026-12-01T02:00:00Z"];
+    old.import(&blocks, &range);
+    let server = old.varve();
+    let selectors =
+        ["--match=node_load1", "--match=http_requests_total", "--match={__name__=~'node_load.'}"];
+    new.import(
+        &blocks,
+        &[&range[..], &["--match={__name__=~'node_load.|http_requests_total'}"]].concat(),
+    );
+    for (source, tenant) in [(&*blocks, "blocks"), (Path::new(&server.url("")), "server")] {
+        let output = new.import(source, &[&range[..], &selectors, &["--tenant", tenant]].concat());
+        assert!(!output.contains("repeat data"), "{output}");
+    }
+    let varve = new.varve();
+    let [expected, blocks, server] = ["anonymous", "blocks", "server"]
+        .map(|tenant| read(&varve.url(&format!("/tenant/{tenant}/api/v1/read"))));
+    assert!(expected.len() > 1 && blocks == expected && server == expected);
 }

@@ -352,6 +352,9 @@ fn tenants_under_another_label_or_with_the_default_name_are_not_merged() {
     assert!(fixture.import(&source, &["--dry-run"]).contains(advice));
     let output = fixture.import(&source, &["--tenant=a", "--tenant-label=tenant"]);
     assert!(output.contains("from 1 blocks") && !output.contains("warning"), "{output}");
+    fixture.import(&source, &["--select={tenant='a'}", "--tenant=all"]);
+    let output = fixture.import(&source, &["--select={tenant='b'}", "--tenant=all", "--dry-run"]);
+    assert!(output.contains("already has the data of another source tenant"), "{output}");
 
     let source = bucket(&fixture, &[json!({"team": "a"}), json!({"team": "b"})]);
     let output = fixture.import(&source, &["--tenant=b", "--dry-run"]);
@@ -647,6 +650,31 @@ fn marked_block_needs_a_replacement_in_any_stream() {
         output.contains("marked for deletion\n") && output.contains("from 1 blocks"),
         "{output}"
     );
+}
+
+#[test]
+fn skipped_blocks_cause_no_warning_about_replicas() {
+    let fixture = Fixture::new();
+    let source = bucket(&fixture, &[json!({"replica": "0"}), json!({"replica": "1"}), json!({})]);
+    let [first, second] = [0, 1].map(|number| format!("01MA{number:022}"));
+    let assert_no_warning = |flags: &[&str]| {
+        let output =
+            fixture.import(&source, &[flags, &["--dry-run", "--match=node_load1"]].concat());
+        assert!(!output.contains("warning"), "{output}");
+    };
+    assert_no_warning(&[
+        "--replica-label=replica",
+        "--skip-block",
+        &first,
+        "--skip-block",
+        &second,
+    ]);
+    // A compactor that deduplicates has replaced the blocks of both replicas.
+    for id in [first, second] {
+        std::fs::write(source.join(id).join("deletion-mark.json"), "{}").expect("mark a block");
+    }
+    assert_no_warning(&[]);
+    assert_no_warning(&["--replica-label=replica"]);
 }
 
 #[test]

@@ -112,8 +112,10 @@ mod tenants;
 mod thanos;
 mod thanos_downsampling;
 mod unhealthy_nodes;
+mod unused_metrics;
 mod upgrades;
 mod usage;
+mod vmagent;
 mod weeks;
 mod workload;
 

@@ -1,6 +1,6 @@
 // The table of pending and firing alerts, grouped by name.
 
-import { state, type Expansion } from "./components";
+import { state, type Column, type Expansion } from "./components";
 import { h, labels, type Child } from "./dom";
 import { age, dateTime, long, plural } from "./format";
 import { canProduce, link, type RuleCopy } from "./rules";
@@ -14,6 +14,15 @@ export interface Alert {
   /** Whether the alert comes from a rule that Varve evaluates. */
   local: boolean;
 }
+
+const COLUMNS: Column[] = [
+  ["Alert"],
+  ["State"],
+  ["Severity"],
+  ["Cluster"],
+  ["Active for", "n"],
+  ["Summary and labels"],
+];
 
 /** Maximum numbers of alerts displayed for a collapsed and for an expanded group. */
 const [COLLAPSED_ROWS, EXPANDED_ROWS] = [5, 500];
@@ -48,6 +57,15 @@ export function alertTable(alerts: Alert[], rules: RuleCopy[], expansion: Expans
   return h(
     "table",
     { class: "alerts" },
+    h(
+      "thead",
+      null,
+      h(
+        "tr",
+        null,
+        COLUMNS.map(([name, kind]) => h("th", { scope: "col", class: kind }, name)),
+      ),
+    ),
     groups.map(([key, members]) =>
       group(key, members, rulesByName.get(members[0]!.labels.alertname ?? "") ?? [], expansion),
     ),

@@ -10,6 +10,8 @@ export interface ApiResponse<T> {
   coverage: Coverage | null;
   /** Duration of the request in milliseconds. */
   durationMs: number;
+  /** The response body. */
+  text: string;
 }
 
 export interface Coverage {
@@ -134,6 +136,7 @@ async function send<T>(
     infos: body.infos ?? [],
     coverage: coverageHeader ? (JSON.parse(coverageHeader) as Coverage) : null,
     durationMs,
+    text,
   };
 }
 

@@ -5,6 +5,7 @@ import { call, callCluster, every, isInaccessible } from "./api";
 import { h, hasSelection, show, type Child } from "./dom";
 import { age, dateTime, long } from "./format";
 import { errorMessage, stat, state, table, type Column } from "./components";
+import { showProblemCount } from "./health-badge";
 import { combine, fetchTenantProblems, problemList, type Problem } from "./problems";
 import { memoryTable, resourceTable, type Memory, type Resources } from "./resources";
 import { root } from "./settings";
@@ -70,7 +71,8 @@ export function health(container: HTMLElement, signal: AbortSignal): void {
     problems,
     nodes,
     resources,
-    h("div", { class: "columns" }, memory, process),
+    process,
+    h("details", { class: "memory" }, h("summary", null, "Memory of this process by component"), memory),
   );
 
   function drawNodes({ nodes: all, partitions, moving, controller, node }: Cluster): void {
@@ -138,15 +140,16 @@ export function health(container: HTMLElement, signal: AbortSignal): void {
       if (signal.aborted) return;
       show(notes, errorMessage(error));
       // The cluster's problems are unknown, so the page must not report that there are none.
-      if (all.length === 0) return show(problems);
+      if (all.length === 0) return (showProblemCount([]), show(problems));
     }
+    showProblemCount(all);
     if (!hasSelection(problems)) show(problems, problemList(all, expandedGroups));
   }
 
   /** Fetches a route and renders a section. The section is empty if the user lacks access to the route. */
   async function refreshSection<T>(
     section: HTMLElement,
-    title: string,
+    title: string | null,
     route: string,
     render: (data: T) => Child,
   ): Promise<void> {
@@ -154,7 +157,7 @@ export function health(container: HTMLElement, signal: AbortSignal): void {
       ({ data }) => render(data),
       (error: unknown) => !isInaccessible(error) && errorMessage(error),
     );
-    if (!hasSelection(section)) show(section, content && [h("h2", null, title), content]);
+    if (!hasSelection(section)) show(section, content && [title && h("h2", null, title), content]);
   }
 
   async function refreshProcess(): Promise<void> {
@@ -196,9 +199,7 @@ export function health(container: HTMLElement, signal: AbortSignal): void {
   every(10, signal, () =>
     refreshSection<Resources>(resources, "Disks and compaction", "admin/cluster/nodes", resourceTable),
   );
-  every(10, signal, () =>
-    refreshSection<Memory>(memory, "Memory of this process", "status/memory", memoryTable),
-  );
+  every(10, signal, () => refreshSection<Memory>(memory, null, "status/memory", memoryTable));
   every(10, signal, refreshProcess);
 }
 

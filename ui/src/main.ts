@@ -11,6 +11,7 @@ import { onUnauthenticated } from "./api";
 import { blocks } from "./blocks";
 import { h, show } from "./dom";
 import { health } from "./health";
+import { healthBadge, pollProblemCount } from "./health-badge";
 import { queries } from "./query";
 import { senders } from "./senders";
 import { series } from "./series";
@@ -34,7 +35,9 @@ const PAGES: [string, string, Page][] = [
 ];
 
 const main = h("main", null);
-const links = PAGES.map(([path, name]) => h("a", { href: new URL(`./${path}`, root).href }, name));
+const links = PAGES.map(([path, name, page]) =>
+  h("a", { href: new URL(`./${path}`, root).href }, name, page === health && healthBadge),
+);
 const tenantInput = h("input", {
   id: "tenant",
   size: "10",
@@ -64,6 +67,8 @@ function open(): void {
   document.title = `${name} · Varve`;
   show(main);
   page(main, pageLifetime.signal);
+  // The Health page updates the number itself.
+  if (page !== health) pollProblemCount(pageLifetime.signal);
 }
 
 /** Handles clicks on internal links without reloading the document. */
@@ -139,6 +144,7 @@ onUnauthenticated((message) => {
   if (pageLifetime.signal.aborted) return;
   pageLifetime.abort();
   show(main, signIn(message));
+  healthBadge.hidden = true;
   main.querySelector("input")!.focus();
 });
 // Graphs are drawn on a canvas, so redraw them when the system theme changes.

@@ -5,6 +5,7 @@ import type { Block } from "./block-timeline";
 import { state } from "./components";
 import { copyable, h, type Child } from "./dom";
 import { dateTime, long } from "./format";
+import { runbookLink } from "./runbook";
 import { root, tenant, token } from "./settings";
 
 export interface Problem {
@@ -14,6 +15,10 @@ export interface Problem {
   remedy: string;
   /** A command to run, if the remedy does not contain one. */
   command?: string;
+  /** The alert whose runbook applies, if any. */
+  runbook?: string;
+  /** Whether routine events can cause the problem, so that it raises no alert. */
+  isNotice?: boolean;
   /** The plural description under which similar problems are merged, such as "senders are down". */
   group?: string;
   /** Number of merged problems. It can exceed the length of `members`. */
@@ -34,6 +39,9 @@ const MIN_GROUP_SIZE = 3;
 const MAX_MEMBERS = 50;
 /** The group of failing rules. The cluster reports them for all tenants, with other summaries. */
 const FAILING_RULES = "rules are failing";
+
+/** Returns whether a problem does not affect writes or queries. */
+export const isMinor = ({ impact }: Problem): boolean => impact === "";
 
 /** Converts a sender alert to a problem. */
 function senderProblem({ labels, annotations }: Alerts["alerts"][number]): Problem {
@@ -90,12 +98,14 @@ export async function fetchTenantProblems(signal: AbortSignal): Promise<Problem[
       summary: `rule ${rule.name} in group ${rule.group} is failing: ${rule.lastError ?? ""}`,
       impact: "the rule produces no alerts or series",
       remedy: "resolve the evaluation error",
+      runbook: "VarveRulesFailing",
       group: FAILING_RULES,
     })),
     ...quarantined.map((block) => ({
       summary: `block ${block.ulid} is quarantined: ${block.quarantineReason}`,
       impact: `queries omit the block's samples, which start at ${dateTime(block.minTime)}`,
       remedy: "",
+      runbook: "VarveBlocksQuarantined",
       group: "blocks are quarantined",
     })),
   ];
@@ -113,12 +123,13 @@ function remedy({ remedy: text, command }: Problem): Child {
 function mergeSimilar(problems: Problem[]): Problem[] {
   return [...Map.groupBy(problems, ({ group }) => group)].flatMap(([group, members]) => {
     if (members.length < MIN_GROUP_SIZE) return members;
-    const { summary, impact } = members[0]!;
+    const { summary, impact, runbook } = members[0]!;
     const count = members.length;
     return {
       summary: `${long(count)} ${group}; for example, ${summary}`,
       impact,
       remedy: "",
+      runbook,
       group,
       count,
       members: members.slice(0, MAX_MEMBERS),
@@ -171,10 +182,11 @@ export function problemList(problems: Problem[], expanded: Set<string>): Child {
     problems.map((problem) =>
       h(
         "li",
-        { class: problem.impact === "" ? "minor" : "" },
+        { class: isMinor(problem) ? "minor" : "" },
         h("b", null, problem.summary),
         problem.impact !== "" && h("div", null, h("small", null, "Impact: "), problem.impact),
         fix(problem),
+        problem.runbook && h("div", null, h("small", null, "Runbook: "), runbookLink(problem.runbook)),
         memberList(problem),
       ),
     ),

@@ -1,4 +1,4 @@
-// One expression on the Query page, shown as a graph, a table or a query plan.
+// One expression on the Query page, shown as a graph, a table, JSON or a query plan.
 
 import { call, type ApiResponse, type RangeSeries } from "./api";
 import { errorMessage } from "./components";
@@ -12,7 +12,7 @@ import { histogramGrid, isClassicBucket } from "./histogram-grid";
 import { LegendState } from "./legend";
 import { openExplorer } from "./metrics-explorer";
 import { openHistory, remember } from "./query-history";
-import { count, MAX_ROWS, results, type Result } from "./results";
+import { count, json, MAX_ROWS, results, type Result } from "./results";
 import type { Range, TimeRangePicker } from "./time-range";
 
 /** Maximum number of series in a graph. More are unreadable and take seconds to draw. */
@@ -21,6 +21,7 @@ const MAX_LINES = 500;
 const VIEWS = [
   ["graph", "Graph"],
   ["table", "Table"],
+  ["json", "JSON"],
   ["explain", "Explain"],
 ] as const;
 
@@ -206,14 +207,14 @@ export function panel(
   async function execute(query: string, signal: AbortSignal): Promise<[ApiResponse<unknown>, string]> {
     const range = times.range(output.clientWidth);
     const params = { query, start: String(range.start), end: String(range.end), step: String(range.step) };
-    if (view === "table") {
+    if (view === "table" || view === "json") {
       const response = await call<Result>(
         "query",
         { query, time: String(times.end()), limit: String(MAX_ROWS) },
         signal,
         "POST",
       );
-      replaceOutput(results(response.data));
+      replaceOutput(view === "json" ? json(response.text) : results(response.data));
       return [response, series(count(response.data))];
     }
     if (view === "explain") return [await explainView(output, params, signal), ""];

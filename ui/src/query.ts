@@ -21,7 +21,7 @@ function panelsInUrl(search: URLSearchParams): PanelState[] {
     const tab = parameter(`g${i}.tab`);
     panels.push({
       text: parameter(`g${i}.expr`),
-      view: tab === "1" || tab === "table" ? "table" : tab === "explain" ? "explain" : "graph",
+      view: tab === "1" || tab === "table" ? "table" : tab === "explain" || tab === "json" ? tab : "graph",
       // Prometheus 2 writes the `stacked` parameter.
       display: parameter(`g${i}.stacked`) === "1" ? "stacked" : choice(`g${i}.display_mode`, DISPLAYS),
     });
@@ -44,7 +44,7 @@ export function queries(container: HTMLElement, signal: AbortSignal): void {
     panels.forEach((panel, i) => {
       const { text, view, display } = panel.state();
       search.set(`g${i}.expr`, text);
-      search.set(`g${i}.tab`, { graph: "0", table: "1", explain: "explain" }[view]);
+      search.set(`g${i}.tab`, { graph: "0", table: "1", json: "json", explain: "explain" }[view]);
       if (display !== "lines") search.set(`g${i}.display_mode`, display);
       times.write(search, `g${i}.`);
     });

@@ -1,7 +1,7 @@
-// The Table view: the result of an instant query.
+// The Table and JSON views: the result of an instant query.
 
 import type { Histogram, RangeSeries, Sample } from "./api";
-import { h, labels, type Child } from "./dom";
+import { copyable, h, labels, type Child } from "./dom";
 import { dateTime } from "./format";
 import { table } from "./components";
 
@@ -55,4 +55,18 @@ export function results({ resultType, result }: Result): Child {
     ],
     series.map((item) => ({ cells: [labels(item.metric), h("span", { class: "mono" }, value(item))] })),
   );
+}
+
+/** Maximum length of a response that is displayed. A range selector can return millions of samples. */
+const MAX_JSON_LENGTH = 1_000_000;
+
+/** Renders a response body as indented JSON. */
+export function json(body: string): Child {
+  if (body.length > MAX_JSON_LENGTH)
+    return h(
+      "p",
+      { class: "muted" },
+      "The response is too large to display. Select fewer series or samples.",
+    );
+  return copyable(JSON.stringify(JSON.parse(body), null, 2));
 }

@@ -43,14 +43,15 @@ export interface Cluster {
   size?: Size;
 }
 
-const COLUMNS: Column[] = [
+/** Returns the columns for rate graphs that cover `minutes`. */
+const columns = (minutes: number): Column[] => [
   ["State"],
   ["Cluster", "text"],
   ["Servers"],
   ["Newest sample", "n", "Age of the newest sample"],
   ["Samples/s", "n", "Includes the duplicates of HA pairs"],
-  ["Last hour", "n", "Samples per second in each minute of the last hour"],
-  ["Series", "n", "Series in the last scrape of the cluster's targets"],
+  [minutes < 60 ? `Last ${minutes} min` : "Last hour", "n", "Samples per second in each minute"],
+  ["Scraped series", "n", "Series in the last scrape of the cluster's targets"],
   ["24h change", "n"],
   ["Gaps", "n", "Periods that no replica has delivered"],
   ["Refused samples", "wide"],
@@ -98,6 +99,8 @@ export const severity = (cluster: Cluster): number => Object.keys(STATES).revers
 
 export function senderTable(clusters: Cluster[], expansion: Expansion): HTMLElement {
   const named = (name: string): Child => name || h("span", { class: "muted" }, "none");
+  // The histories restart with the ruler. All graphs share the period of the longest history.
+  const minutes = Math.max(1, historyLength(clusters.flatMap(({ senders }) => senders)));
   const rows = clusters.flatMap((item): Row[] => {
     const { key, senders } = item;
     const { cluster, tenant, prometheus } = senders[0]!;
@@ -106,21 +109,24 @@ export function senderTable(clusters: Cluster[], expansion: Expansion): HTMLElem
       h("small", null, " ", cluster === "" && prometheus, " ", tenant),
     ];
     const servers = (expansion.has(key) ? senders : []).map((sender) => ({
-      cells: cells({ key, senders: [sender], hasCollision: false }, [
+      cells: cells({ key, senders: [sender], hasCollision: false }, minutes, [
         named(sender.prometheus),
         h("small", { class: "below" }, sender.replica),
       ]),
       isDetail: true,
     }));
     return [
-      { key: cluster, cells: cells(item, name, expansion.button(key, plural(senders.length, "server"))) },
+      {
+        key: cluster,
+        cells: cells(item, minutes, name, expansion.button(key, plural(senders.length, "server"))),
+      },
       ...servers,
     ];
   });
-  return table(COLUMNS, rows);
+  return table(columns(minutes), rows);
 }
 
-function cells(cluster: Cluster, name: Child, button?: Child): Child[] {
+function cells(cluster: Cluster, minutes: number, name: Child, button?: Child): Child[] {
   const { senders, size } = cluster;
   const [current, { newestSample, lag }] = [stateOf(cluster), slowest(senders)];
   return [
@@ -129,7 +135,7 @@ function cells(cluster: Cluster, name: Child, button?: Child): Child[] {
     button,
     h("span", { title: dateTime(Date.parse(newestSample)) }, age(lag)),
     short(senders.reduce((sum, sender) => sum + sender.samplesPerSecond, 0)),
-    rateGraph(senders),
+    rateGraph(senders, minutes),
     size ? short(size.now) : "–",
     growth(size),
     gapList(senders),
@@ -163,14 +169,17 @@ function refusals(senders: Sender[]): Child {
   return [refusalCounts(counts), message && h("div", { class: "muted excerpt", title: message }, message)];
 }
 
-/** Renders the senders' total ingestion rate over the last hour. */
-function rateGraph(senders: Sender[]): Child {
-  const length = senders.reduce((max, { rateHistory }) => Math.max(max, rateHistory.length), 0);
+const historyLength = (senders: Sender[]): number =>
+  senders.reduce((max, { rateHistory }) => Math.max(max, rateHistory.length), 0);
+
+/** Renders the senders' total ingestion rate over the last `minutes`. */
+function rateGraph(senders: Sender[], minutes: number): Child {
+  const length = historyLength(senders);
   const rates = Array.from({ length }, (_, i) =>
     senders.reduce((sum, { rateHistory }) => sum + (rateHistory.at(i - length) ?? 0), 0),
   );
   const description = `Between ${short(Math.min(...rates))} and ${short(Math.max(...rates))} samples/s in the last ${plural(rates.length, "minute")}`;
-  return rates.length > 0 && sparkline(rates, 60, description);
+  return rates.length > 0 && sparkline(rates, minutes, description);
 }
 
 /** Renders the change in a cluster's series count over the last day. */

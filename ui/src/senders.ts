@@ -89,7 +89,7 @@ export function senders(container: HTMLElement, signal: AbortSignal): void {
       down > 0 && stat("down", long(down), "bad"),
       collisions.size > 0 && stat("with label collisions", long(collisions.size), "bad"),
       stat("samples/s", short(rate)),
-      series > 0 && stat("series", short(series)),
+      series > 0 && stat("scraped series", short(series)),
     );
     show(
       problems,

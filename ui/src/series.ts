@@ -1,5 +1,5 @@
 // The Series page: storage usage and growth by metric, cluster or label, the time of each metric's last
-// query, and relabeling rules to drop metrics.
+// query, the unused metrics, and relabeling rules to drop metrics.
 
 import { call, every } from "./api";
 import { segmentedControl, dropdown, filter, h, hasSelection, show, type Child } from "./dom";
@@ -29,6 +29,8 @@ interface Usage {
   count: number;
   values: Value[];
   queriesTrackedSinceMs: number | null;
+  /** The reasons why the listed metrics may be in use. Only a list of unused metrics has this field. */
+  caveats?: string[];
 }
 
 const VIEWS = [
@@ -56,6 +58,15 @@ const OFFSETS = [
   ["1w", "Compare with one week earlier"],
 ] as const;
 
+/** Periods in which the listed metrics have not been read. Empty lists all metrics. */
+const UNUSED_PERIODS = [
+  ["", "Used and unused"],
+  ["1d", "Unused for 1 day"],
+  ["7d", "Unused for 7 days"],
+  ["30d", "Unused for 30 days"],
+  ["90d", "Unused for 90 days"],
+] as const;
+
 const growth = (item: Sums): number => item.series - item.seriesBefore;
 
 /** Formats the growth as a count and a percentage, such as `+1,234 (5 %)`. */
@@ -74,11 +85,14 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
   let cluster = parameter("cluster");
   let label = parameter("label") || "job";
   let earlier = choice("offset", OFFSETS);
+  let unused = choice("unused", UNUSED_PERIODS);
   /** Aborts the current request when a newer one starts. */
   let request = new AbortController();
   let limitsRequest = new AbortController();
   const times = TimeRangePicker.from(new URLSearchParams(location.search), "");
   const selected = new Set<string>();
+  /** The values in the displayed rows. */
+  let listed: string[] = [];
 
   const stats = h("div", { class: "stats" });
   const notes = h("div", null);
@@ -99,6 +113,16 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
   });
   const orders = dropdown("Order", ORDERS, order, (next) => ((order = next), save(), draw()));
   const before = dropdown("Growth", OFFSETS, earlier, (next) => ((earlier = next), void refresh()));
+  const use = dropdown("Usage", UNUSED_PERIODS, unused, (next) => {
+    unused = next;
+    // The previous list and its rule must not appear under the new filter.
+    usage = null;
+    selected.clear();
+    limitsRequest.abort();
+    for (const element of [stats, notes, list, drop]) show(element);
+    void refresh();
+  });
+  use.hidden = by !== "metric";
   show(
     container,
     h("div", { class: "title" }, h("h1", null, "Series"), stats),
@@ -109,10 +133,12 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
       segmentedControl("By", VIEWS, by, (next) => {
         by = next;
         labelInput.hidden = by !== "label";
+        use.hidden = by !== "metric";
         void refresh();
       }),
       labelInput,
       clusterSelect,
+      use,
       before,
       orders,
       filter("Filter by name", (text) => ((search = text), save(), draw()), search),
@@ -122,7 +148,7 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
   );
 
   function save(): void {
-    const state = { by, order, search, cluster, label: by === "label" ? label : "", offset: earlier };
+    const state = { by, order, search, cluster, label: by === "label" ? label : "", offset: earlier, unused };
     const params = new URLSearchParams(Object.entries(state).filter(([, value]) => value !== ""));
     times.write(params, "");
     saveState(params);
@@ -130,9 +156,10 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
 
   function draw(): void {
     if (usage === null || hasSelection(container)) return;
-    const { total, values, count, queriesTrackedSinceMs } = usage;
+    const { total, values, count, queriesTrackedSinceMs, caveats } = usage;
     show(
       stats,
+      caveats && stat("unused metrics", long(count)),
       stat("series", long(total.series)),
       stat("samples", short(total.samples)),
       stat("stored", bytes(total.bytes)),
@@ -162,7 +189,7 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
       queriesTrackedSinceMs === null
         ? "Query times are not available."
         : `“Last queried” covers the queries and rules of all nodes since ${dateTime(queriesTrackedSinceMs)}.`;
-    if (by === "metric") columns.push(["Last queried", "n", tracking]);
+    if (hasQueryTimes()) columns.push(["Last queried", "n", tracking]);
     show(
       list,
       table(
@@ -174,23 +201,41 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
         { class: "muted" },
         visible.length > MAX_ROWS && `${long(visible.length - MAX_ROWS)} more. `,
         count > values.length && `Showing the top ${long(values.length)} of ${long(count)} by series count. `,
-        visible.length === 0 && (count === 0 ? "No data in this time range. " : "No matches. "),
-        by === "metric" &&
+        visible.length === 0 &&
+          (count > 0 ? "No matches. " : `No ${caveats ? "unused metrics" : "data"} in this time range. `),
+        caveats?.length === 0 &&
+          count > 0 &&
+          "The rule drops the selected metrics, or else all listed metrics.",
+        hasQueryTimes() &&
           count > 0 &&
           `Select metrics to generate a rule that drops them or limits their series. ${tracking}`,
       ),
     );
+    listed = visible.slice(0, MAX_ROWS).map(({ value }) => value);
     void drawDrop();
+  }
+
+  function hasQueryTimes(): boolean {
+    return by === "metric" && !usage?.caveats;
+  }
+
+  /** Returns the metrics to drop. Unused metrics are suggested only if Varve has observed all reads. */
+  function metricsToDrop(): string[] {
+    if (!usage?.caveats) return [...selected];
+    if (usage.caveats.length > 0) return [];
+    const chosen = usage.values.map(({ value }) => value).filter((name) => selected.has(name));
+    return chosen.length > 0 ? chosen : listed;
   }
 
   async function drawDrop(): Promise<void> {
     limitsRequest.abort();
-    if (by !== "metric" || selected.size === 0) return show(drop);
+    const metrics = metricsToDrop();
+    if (by !== "metric" || metrics.length === 0) return show(drop);
     limitsRequest = new AbortController();
     const requestSignal = AbortSignal.any([signal, limitsRequest.signal]);
     const tenants = await fetchLimits(requestSignal).catch((error: Error) => error);
     if (!requestSignal.aborted)
-      show(drop, relabeling([...selected], cluster, tenants), seriesLimit([...selected], tenants));
+      show(drop, relabeling(metrics, cluster, tenants), hasQueryTimes() && seriesLimit(metrics, tenants));
   }
 
   function row(item: Value, total: Sums): { cells: Child[]; key: string } {
@@ -199,7 +244,7 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
       by === "metric" && item.value !== "" ? metric(item.value) : h("span", { class: "mono" }, name);
     const cells: Child[] = [title, [long(item.series), meter(item.series / total.series)]];
     cells.push(formatGrowth(item), bytes(item.bytes));
-    if (by === "metric") {
+    if (hasQueryTimes()) {
       const seconds = (Date.now() - (item.lastQueriedMs ?? 0)) / 1000;
       const lastQueried = seconds < 3600 ? "within 1h" : `${age(seconds)} ago`;
       cells.push(item.lastQueriedMs ? lastQueried : "unknown");
@@ -293,16 +338,21 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
       offset: earlier,
     };
     if (cluster !== "") params["match[]"] = `{cluster=${JSON.stringify(cluster)}}`;
+    const isFiltered = by === "metric" && unused !== "";
+    if (isFiltered) params.period = unused;
     list.setAttribute("aria-busy", "true");
     try {
       const [response] = await Promise.all([
-        call<Usage>("status/usage", params, requestSignal),
+        call<Usage>(isFiltered ? "status/unused_metrics" : "status/usage", params, requestSignal),
         clusters(requestSignal),
       ]);
       usage = response.data;
       show(
         notes,
         response.warnings.map((text) => h("p", { class: "warning" }, text)),
+        (usage.caveats ?? []).map((text) =>
+          h("p", { class: "warning" }, `These metrics may be in use, so no rule is generated: ${text}.`),
+        ),
       );
       draw();
     } catch (error) {

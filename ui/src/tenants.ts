@@ -57,7 +57,7 @@ const ORDERS = [
 
 const COLUMNS: Column[] = [
   ["Tenant", "text"],
-  ["Active series", "n"],
+  ["Counted series", "n", "Series that count toward max_series"],
   ["Series limit", "n", "Share of max_series in use"],
   ["Samples/s", "n"],
   ["Rate limit", "n", "Share of ingestion_rate in use on the busiest distributor"],
@@ -150,7 +150,7 @@ function details(item: Tenant): Child {
       "section",
       null,
       pairs("Current usage", [
-        ["Active series", long(usage.activeSeries)],
+        ["Counted series", long(usage.activeSeries)],
         ["Series limit", againstLimit(usage.activeSeries, limits.max_series)],
         ["Samples per second", short(usage.samplesPerSecond)],
         [
@@ -200,7 +200,7 @@ export function tenants(container: HTMLElement, signal: AbortSignal): void {
       all.reduce((sum, item) => sum + SORT_KEYS[key](item), 0);
     const stats = [
       stat(all.length === 1 ? "tenant" : "tenants", long(all.length)),
-      stat("active series", short(sum(""))),
+      stat("counted series", short(sum(""))),
       stat("samples/s", short(sum("samples"))),
       all.some(({ usage }) => usage.storedBytes !== null) && stat("stored", bytes(sum("bytes"))),
     ];

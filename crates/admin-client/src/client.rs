@@ -129,6 +129,16 @@ impl AdminClient {
         self.send(self.http.post(url)).await.map(drop)
     }
 
+    /// Returns the `data` of the tenant's `/api/v1/status/unused_metrics` route.
+    pub(crate) async fn unused_metrics<T: DeserializeOwned>(
+        &self,
+        tenant: &TenantId,
+        query: &[(&str, String)],
+    ) -> Result<T, ClientError> {
+        let url = self.tenant_url(Some(tenant), "/api/v1/status/unused_metrics");
+        self.data(self.http.get(url).query(query)).await
+    }
+
     /// Starts a rule backfill, and returns the response whose lines report its progress.
     pub(crate) async fn backfill(
         &self,

@@ -44,7 +44,9 @@ pub(crate) fn format_status(status: &ClusterStatus) -> String {
     for problem in &status.problems {
         let mark = if problem.is_notice { "notice:" } else { "!" };
         let _ = write!(out, "\n{mark} {}\n", problem.summary);
-        for (heading, text) in [("impact", &problem.impact), ("fix", &problem.remedy)] {
+        for (heading, text) in
+            [("impact", &problem.impact), ("fix", &problem.remedy), ("runbook", &problem.runbook)]
+        {
             if !text.is_empty() {
                 let _ = writeln!(out, "  {heading}: {text}");
             }

@@ -11,10 +11,12 @@ mod format;
 mod query_report;
 mod resource_report;
 pub mod tenants;
+mod unused_metrics;
 mod zones;
 
 pub use backfill::{BackfillOptions, backfill};
 pub use client::{AdminClient, ClientOptions};
+pub use unused_metrics::unused_metrics;
 
 /// The error of a request or command. Its message is shown to the user.
 pub type ClientError = Box<dyn std::error::Error + Send + Sync>;

@@ -46,7 +46,7 @@ pub async fn list(client: &AdminClient) -> Result<String, ClientError> {
     let mut list: TenantList = client.tenants(Method::GET, "", &[]).await?;
     list.tenants.sort_by_key(|tenant| Reverse(tenant.usage.active_series));
     let header =
-        ["tenant", "active series", "samples/s", "refused", "stored", "query cores", "state"];
+        ["tenant", "counted series", "samples/s", "refused", "stored", "query cores", "state"];
     let mut rows = vec![header.map(str::to_owned)];
     rows.extend(list.tenants.iter().map(|tenant| {
         [
@@ -76,7 +76,7 @@ pub async fn show(client: &AdminClient, tenant: &TenantId) -> Result<String, Cli
     let mut rows = vec![
         row("tenant", tenant.tenant.clone()),
         row("state", tenant.state()),
-        row("active series", tenant.series()),
+        row("counted series", tenant.series()),
         row("samples/s", format!("{:.0}", usage.samples_per_second)),
         row("  at the busiest distributor", tenant.rate()),
         row("stored", tenant.stored()),
@@ -118,7 +118,7 @@ pub async fn delete(
         let list: TenantList = client.tenants(Method::GET, &format!("/{tenant}"), &[]).await?;
         let (series, stored) = (list.first()?.usage.active_series, list.first()?.stored());
         return Err(format!(
-            "{}this deletes tenant {tenant} with {series} active series, {stored} of stored data, \
+            "{}this deletes tenant {tenant} with {series} series, {stored} of stored data, \
              its uploaded rules and its pushed metrics; add --yes to schedule the deletion",
             format_unreachable(&list.unreachable)
         )

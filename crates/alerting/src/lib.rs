@@ -13,5 +13,5 @@ pub use config::{
     AlertingConfig, AlertmanagerConfig, Authorization, BasicAuth, DnsConfig, StaticConfig,
     TlsConfig,
 };
-pub use notify::{Notifier, check_files};
+pub use notify::{DeliveryFailure, Notifier, check_files};
 pub use sink::{AlertSink, OutgoingAlert};

@@ -110,6 +110,7 @@ pub(crate) fn routes() -> Vec<Route> {
         querier(GET, "/api/v1/status/tsdb", AllSeries(Read), status::tsdb),
         querier(GET, "/api/v1/status/tsdb/blocks", AllSeries(Read), status::blocks),
         querier(GET, "/api/v1/status/usage", Tenant(Read), status::usage),
+        querier(GET, "/api/v1/status/unused_metrics", AllSeries(Read), status::unused_metrics),
         process(GET, "/api/v1/status/tenant", AllSeries(Read), tenants::own),
 
         // Administration
@@ -162,6 +163,7 @@ pub(crate) fn routes() -> Vec<Route> {
         asset("/ui/app.js", &ui::SCRIPT),
         asset("/ui/app.css", &ui::STYLE),
         asset("/ui/licenses.txt", &ui::LICENSES),
+        asset("/ui/runbooks.md", &ui::RUNBOOKS),
         asset("/ui/icon.svg", &ui::ICON),
     ]
 }

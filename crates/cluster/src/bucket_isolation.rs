@@ -51,6 +51,7 @@ impl Member {
             remedy: "check the node's network access, DNS resolution and bucket credentials"
                 .to_owned(),
             group: "nodes cannot reach the bucket".to_owned(),
+            runbook: "VarveNodeCannotReachBucket".to_owned(),
             ..Default::default()
         })
     }

@@ -38,6 +38,7 @@ pub(crate) fn clock_problem(node: &Node, offset_ms: i64) -> Option<ClusterProble
             .to_owned(),
         remedy: "synchronize the node's clock, for example with NTP".to_owned(),
         group: "nodes have inaccurate clocks".to_owned(),
+        runbook: "VarveClockSkew".to_owned(),
         ..Default::default()
     })
 }

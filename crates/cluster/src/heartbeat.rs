@@ -127,8 +127,9 @@ impl Member {
                 let remedy = match status.code() {
                     tonic::Code::Unavailable => {
                         format!(
-                            "start the node, or if its disk is lost, run: varve cluster forget \
-                             {to}. If the disks of all nodes are lost, run: varve cluster recover"
+                            "start the node and make it reachable, or if its disk is lost, run: \
+                             varve cluster forget {to}. If the disks of all nodes are lost, run: \
+                             varve cluster recover"
                         )
                     }
                     _ => String::new(),

@@ -79,8 +79,9 @@ impl Member {
 
     /// Returns the problem to report if this node is isolated.
     pub(crate) fn isolation_problem(&self) -> Option<ClusterProblem> {
-        self.is_isolated().then(|| {
-            problem(
+        self.is_isolated().then(|| ClusterProblem {
+            runbook: "VarveNodeIsolated".to_owned(),
+            ..problem(
                 format!("{} is isolated from the other nodes", self.label()),
                 "writes and queries sent to this node fail; other nodes take over its work",
                 "check the node's network, its firewall rules and DNS",
@@ -125,9 +126,10 @@ impl Member {
     /// read of the proof, or `None` if there was none.
     async fn is_replaced(&self, table: &Table, last_read: &mut Option<Option<Bytes>>) -> bool {
         let Some(own) = self.number(table) else {
-            // The controller has removed this worker from the table, and no longer misses it.
+            // The controller has removed this worker from the table, and no longer misses it. A
+            // process that has never joined has no evidence that any node in the table is running.
             let roles = roles_of(table.nodes.iter());
-            return self.is_replaced_in_roles(|role| roles.contains(role));
+            return !self.is_waiting() && self.is_replaced_in_roles(|role| roles.contains(role));
         };
         let read = timeout(READ_TIMEOUT, self.store.note(SERVING_OBJECT)).await;
         let read = read.ok().and_then(Result::ok);

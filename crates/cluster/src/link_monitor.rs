@@ -80,12 +80,13 @@ struct LinkMonitor {
 
 impl LinkMonitor {
     async fn run(self) {
-        // The last time at which the target was known to be down.
+        // The last time at which the target was not expected to respond. A process that has not
+        // joined cannot know which nodes are running, and reports only why it cannot join.
         let mut down_at = Instant::now();
         loop {
             self.check_route().await;
             let silence = self.link.silence();
-            if !silence.is_zero() && self.is_target_down() {
+            if !silence.is_zero() && (self.member.is_waiting() || self.is_target_down()) {
                 down_at = Instant::now();
             }
             self.link.set_problem(self.problem(silence.min(down_at.elapsed()) >= REPORT_AFTER));
@@ -230,6 +231,10 @@ impl LinkMonitor {
         let summary = format!("{own} cannot connect to {target} at {address}{detour}");
         let remedy = "check the network, the firewall rules and DNS between the two nodes";
         let group = "links between nodes are broken".to_owned();
-        Some(ClusterProblem { group, ..problem(summary, impact, remedy) })
+        Some(ClusterProblem {
+            group,
+            runbook: "VarveLinkBroken".to_owned(),
+            ..problem(summary, impact, remedy)
+        })
     }
 }

@@ -443,6 +443,11 @@ impl Member {
         }
     }
 
+    /// Returns whether the process is still waiting to join.
+    pub(crate) fn is_waiting(&self) -> bool {
+        matches!(*self.phase.borrow(), Phase::Waiting(..))
+    }
+
     /// Moves to the `Joined` phase if the current table lists this process.
     pub(crate) fn announce(&self) {
         let Some(number) = self.table().and_then(|table| self.number(&table)) else { return };

@@ -31,13 +31,13 @@ pub(crate) fn node_down_problem(
         Some(cause) => format!("{label} at {address} has stopped: {cause}"),
         None => format!("{label} at {address} has been unreachable for {seconds} s"),
     };
-    let group = "nodes are down".to_owned();
+    let (group, runbook) = ("nodes are down".to_owned(), "VarveDown".to_owned());
     if without_majority == 0 {
         let remedy = format!(
             "restart the node (other nodes handle its work in the meantime), or if its disk is \
              lost, run: varve cluster forget {number}"
         );
-        return ClusterProblem { group, ..problem(summary, "", &remedy) };
+        return ClusterProblem { group, runbook, ..problem(summary, "", &remedy) };
     }
     let impact = format!(
         "writes to {without_majority} of {partitions} partitions and queries of recent samples fail until \
@@ -45,7 +45,7 @@ pub(crate) fn node_down_problem(
     );
     let remedy =
         format!("restart the node, or if its disk is lost, run: varve cluster forget {number}");
-    ClusterProblem { group, ..problem(summary, &impact, &remedy) }
+    ClusterProblem { group, runbook, ..problem(summary, &impact, &remedy) }
 }
 
 /// Returns the problems that follow from the table alone, such as missing roles.
@@ -83,11 +83,11 @@ pub(crate) fn table_problems(table: &Table) -> Vec<ClusterProblem> {
             "send the samples again if possible, then run: varve cluster acknowledge-loss {}",
             loss.node
         );
-        problem(
-            loss.to_string(),
-            "queries of this time range return a warning and are not cached",
-            &remedy,
-        )
+        let impact = "queries of this time range return a warning and are not cached";
+        ClusterProblem {
+            runbook: "VarveDataLoss".to_owned(),
+            ..problem(loss.to_string(), impact, &remedy)
+        }
     }));
     problems
 }
@@ -112,5 +112,8 @@ fn replication_problem(table: &Table) -> Option<ClusterProblem> {
          majority of each group"
             .to_owned()
     };
-    Some(problem(summary, "", &remedy))
+    Some(ClusterProblem {
+        runbook: "VarveUnderReplicated".to_owned(),
+        ..problem(summary, "", &remedy)
+    })
 }

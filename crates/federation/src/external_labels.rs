@@ -13,7 +13,7 @@ use crate::selector::{has_label, non_empty};
 
 /// The `global.external_labels` of a Prometheus server.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ExternalLabels(Labels);
+pub struct ExternalLabels(Labels);
 
 #[derive(Default, Deserialize)]
 struct PrometheusConfig {
@@ -28,7 +28,10 @@ struct GlobalConfig {
 
 impl ExternalLabels {
     /// Extracts the labels from the configuration that `/api/v1/status/config` returns.
-    pub(crate) fn from_config(yaml: &str) -> Result<Self, String> {
+    ///
+    /// # Errors
+    /// Fails if the `global` section is invalid.
+    pub fn from_config(yaml: &str) -> Result<Self, String> {
         // Parse only the `global` section, because scrape configurations can take megabytes.
         let mut lines = yaml.split_inclusive('\n').skip_while(|line| !line.starts_with("global:"));
         let Some(first) = lines.next() else { return Ok(Self::default()) };
@@ -39,7 +42,7 @@ impl ExternalLabels {
     }
 
     /// Returns the labels, sorted by name.
-    pub(crate) fn labels(&self) -> &Labels {
+    pub fn labels(&self) -> &Labels {
         &self.0
     }
 

@@ -43,6 +43,7 @@ impl Federation {
                     "check the cluster, the network and its entry in federation.clusters; {cause}"
                 ),
                 group: "federated clusters are unreachable".to_owned(),
+                runbook: "VarveFederatedClusterUnreachable".to_owned(),
                 ..ClusterProblem::default()
             })
         };

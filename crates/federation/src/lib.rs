@@ -52,6 +52,7 @@ pub use cluster::Federation;
 pub use config::{ClusterConfig, Config, ConfigError, Kind, StoreApiConfig, Strategy};
 pub use divided::{DividedSource, Evaluator, Store};
 pub use execute::{ExecuteReport, ExecuteResponse, decode_parts};
+pub use external_labels::ExternalLabels;
 pub use fetch::{PrometheusReader, SeriesReader, fetch};
 pub use lists::{
     Exemplars, FamilyMetadata, ListFuture, ListQuery, ListResult, ListSource, ListUnion,

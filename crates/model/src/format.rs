@@ -22,6 +22,9 @@ pub const IMPORTED_ROLLUPS: u32 = 5;
 /// The first cluster format in which seals write an index file, and in which an ingester accepts more
 /// series than release 0.2.0 could replay in the same memory.
 pub const COMPACT_SERIES: u32 = 6;
+/// The first cluster format in which all queriers record every kind of read. It changes no layout,
+/// but excludes release 0.2.0, which omits list requests and the inputs of `info`.
+pub const COMPLETE_QUERY_RECORD: u32 = 6;
 /// The newest cluster format of this release.
 pub const NEWEST: u32 = 6;
 /// A format for upgrade tests, which raises the version of all data and changes no layout.

@@ -9,6 +9,8 @@ use serde::Serialize;
 use varve_model::{Deletion, Error, Matcher, TenantId, TimeRange};
 use varve_wire::v1::{ClusterResources, ClusterStatus, QueryActivity, Sender, SenderGaps};
 
+use crate::{QueryResponse, UnusedMetrics, UnusedMetricsQuery};
+
 /// Status and maintenance operations of a process. The `varve` binary implements this trait.
 #[async_trait]
 pub trait Admin: Send + Sync {
@@ -140,6 +142,17 @@ pub trait Admin: Send + Sync {
     /// # Errors
     /// Returns `Unavailable` if no ruler responds.
     async fn sender_gaps(&self, sender: Sender) -> Result<SenderGaps, Error>;
+
+    /// Returns the tenant's metrics that no node has read in a period and that no loaded rule needs.
+    /// An unreachable node adds a caveat to the result.
+    ///
+    /// # Errors
+    /// Fails if this process has no querier, or if the bucket or the series cannot be read.
+    async fn unused_metrics(
+        &self,
+        tenant: TenantId,
+        query: UnusedMetricsQuery,
+    ) -> Result<QueryResponse<UnusedMetrics>, Error>;
 }
 
 /// The memory usage of a process.

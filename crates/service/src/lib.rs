@@ -27,6 +27,7 @@ mod rules;
 mod sender_capacity;
 mod senders;
 mod tenants;
+mod unused_metrics;
 mod write_limits;
 mod writer;
 
@@ -61,6 +62,7 @@ pub use tenants::{
     TENANT_LABEL, TenantCreator, TenantDeletion, TenantList, TenantRegistry, TenantStatus, Tenants,
     UsageMeter,
 };
+pub use unused_metrics::{UnusedMetrics, UnusedMetricsQuery};
 pub use varve_wire::v1::Cardinality;
 pub use write_limits::{NamedLimit, WriteLimits};
 pub use writer::{Admission, Producer, RefusalSummary, WriteFailure, WriteResult, Writer};

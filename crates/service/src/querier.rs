@@ -60,6 +60,9 @@ pub struct Caller {
     pub agent: String,
     /// Whether the query bypasses the results cache (`Cache-Control: no-store`).
     pub no_store: bool,
+    /// Whether the request comes from Varve's web UI, whose lists of series and labels do not count
+    /// as use of a metric.
+    pub is_web_ui: bool,
     /// The Grafana user (`X-Grafana-User`).
     pub user: String,
     /// UID of the Grafana dashboard (`X-Dashboard-Uid`).

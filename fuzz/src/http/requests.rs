@@ -63,6 +63,7 @@ pub(crate) fn seeds() -> Seeds {
     post("/v1/metrics", "application/json", "gzip", &gzip(b"{}"));
     let zstd = zstd::encode_all(&b"\n\0"[..], 1).expect("failed to compress the seed");
     post("/v1/metrics", protobuf, "zstd", &zstd);
+    post("/api/v1/write", protobuf, "zstd", &zstd);
     let export = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
     post(export, "application/grpc", "", b"\0\0\0\0\x02\n\0");
     post("/metrics/job/a", "text/plain", "gzip", &gzip(b"a 1\n"));

@@ -15,8 +15,8 @@ use varve_service::{
     Admin, Admission, Batches, BlockSummary, Cardinality, CardinalityQuery, ClusterOptions,
     CompactionReport, DeletionReceipt, InstantQuery, LabelNamesCardinality, LabelValuesCardinality,
     MemoryUsage, MetadataQuery, Querier, QueryLimits, QueryResponse, RangeQuery, ReadLimits,
-    SamplesQuery, SeriesExemplars, SeriesQuery, SeriesStream, Settings, StorageUsage, UsageQuery,
-    WriteFailure, WriteResult, Writer,
+    SamplesQuery, SeriesExemplars, SeriesQuery, SeriesStream, Settings, StorageUsage,
+    UnusedMetrics, UnusedMetricsQuery, UsageQuery, WriteFailure, WriteResult, Writer,
 };
 use varve_wire::remote_write::RawRequest;
 use varve_wire::v1::{ClusterResources, ClusterStatus, QueryActivity, Sender, SenderGaps};
@@ -161,6 +161,7 @@ stub! {
         deletions(TenantId) -> Vec<DeletionReceipt>;
         past_deletions(TenantId) -> Arc<[Deletion]>;
         sender_gaps(Sender) -> SenderGaps;
+        unused_metrics(TenantId, UnusedMetricsQuery) -> QueryResponse<UnusedMetrics>;
     }
 }
 

@@ -30,6 +30,8 @@ pub struct Problem {
     pub impact: &'static str,
     /// The suggested fix.
     pub remedy: String,
+    /// The alert whose runbook applies. Empty if the problem has no runbook.
+    pub runbook: &'static str,
 }
 
 /// The work of a compactor since it started.
@@ -163,6 +165,7 @@ impl Compactor {
     pub fn problems(&self) -> Vec<Problem> {
         let disagreement = self.disagreement().map(|summary| Problem {
             group: "",
+            runbook: "VarveRetentionDisagreement",
             summary,
             impact: "the longest retention is applied, so the bucket may keep more data than \
                      intended",
@@ -175,6 +178,7 @@ impl Compactor {
         let (findings, node) = (self.findings.lock(), &self.node);
         let clock = findings.clock_lead_s.map(|seconds| Problem {
             group: "compactors have inaccurate clocks",
+            runbook: "VarveClockAheadOfBucket",
             summary: format!(
                 "the clock of {node} is {} min ahead of the bucket's clock",
                 seconds / 60
@@ -184,6 +188,7 @@ impl Compactor {
         });
         let stranded = findings.stranded.iter().map(|(tenant, count)| Problem {
             group: "tenants have blocks that their catalog does not list",
+            runbook: "VarveBlocksStranded",
             summary: format!(
                 "tenant {tenant} has {count} shipped block(s) that the catalog does not list"
             ),
@@ -192,6 +197,7 @@ impl Compactor {
         });
         let failed = findings.failed_jobs.iter().map(|(tenant, failed)| Problem {
             group: "compaction runs have failed jobs",
+            runbook: "VarveCompactionJobsFailing",
             summary: format!(
                 "{} compaction job(s) of tenant {tenant} failed on {node}: {}",
                 failed.count, failed.first_error
@@ -204,6 +210,7 @@ impl Compactor {
         });
         let unverified = findings.unverified.first_key_value().map(|(id, block)| Problem {
             group: "compactors cannot verify some blocks",
+            runbook: "",
             summary: format!(
                 "{node} failed to verify {} block(s), such as block {id} of tenant {}: {}",
                 findings.unverified.len(),
@@ -227,6 +234,7 @@ fn pending_change_problem(PendingChange { settings, effective_ms }: PendingChang
         names.chain((unnamed > 0).then(|| format!("{unnamed} more"))).collect();
     Problem {
         group: "",
+        runbook: "VarveRetentionShortened",
         summary: format!(
             "a shorter retention takes effect at {}Z: {}",
             CivilTime::from_unix(effective_ms / 1000),
@@ -244,6 +252,7 @@ pub fn damage_problems(catalog: &Catalog) -> Vec<Problem> {
     let problems = catalog.damage().into_iter().map(|(tenant, damage)| match damage {
         Damage::QuarantinedBlocks(count) => Problem {
             group: "tenants have quarantined blocks",
+            runbook: "VarveBlocksQuarantined",
             summary: format!("tenant {tenant} has {count} quarantined block(s)"),
             impact: "queries of their time range return incomplete results with a warning",
             remedy: format!(
@@ -253,6 +262,7 @@ pub fn damage_problems(catalog: &Catalog) -> Vec<Problem> {
         },
         Damage::UnreadableCatalog(error) => Problem {
             group: "catalogs are damaged",
+            runbook: "",
             summary: format!("the catalog of tenant {tenant} is damaged: {error}"),
             impact: "the tenant's queries of history fail, and its samples may not be shipped",
             remedy: format!("run: varve tools bucket rebuild-catalog --tenants {tenant}"),

@@ -72,9 +72,8 @@ impl Distributor {
                  more CPU time, network traffic and WAL space"
             ),
             impact: String::new(),
-            remedy: "drop unneeded series, or raise distributor.reference_cache_size; see the \
-                     runbook for VarveReferenceCacheFull"
-                .to_owned(),
+            remedy: "drop unneeded series, or raise distributor.reference_cache_size".to_owned(),
+            runbook: "VarveReferenceCacheFull".to_owned(),
             group: "reference caches are too small".to_owned(),
             ..Default::default()
         })

@@ -159,10 +159,8 @@ fn problem(tenant: &TenantId, reason: Reason, group: &str, detail: &str) -> Clus
     ClusterProblem {
         summary,
         impact: impact.to_owned(),
-        remedy: format!(
-            "{remedy} with write_relabel_configs, or raise the limit; see the runbook for \
-             VarveSeriesLimitReached"
-        ),
+        remedy: format!("{remedy} with write_relabel_configs, or raise the limit"),
+        runbook: "VarveSeriesLimitReached".to_owned(),
         group: kind.to_owned(),
         ..ClusterProblem::default()
     }

@@ -67,6 +67,7 @@ impl Ingester {
                 "free space in the node's data directory, or drain the node; details: {cause}"
             ),
             group: "disks are full".to_owned(),
+            runbook: "VarveOutOfDiskSpace".to_owned(),
             ..Default::default()
         });
         let all = [self.latency_problem(node), full, self.damage_problem(node)];
@@ -77,9 +78,10 @@ impl Ingester {
 
     fn latency_problem(&self, node: &str) -> Option<ClusterProblem> {
         let disk = self.opener.raft.disk_health();
-        let (group, summary, impact) = if disk.is_stalled() {
+        let (group, runbook, summary, impact) = if disk.is_stalled() {
             (
                 "disks are stalled",
+                "VarveDiskStalled",
                 format!(
                     "the disk of {node} is stalled: a WAL write has been waiting for {} s",
                     disk.pending.as_secs()
@@ -89,6 +91,7 @@ impl Ingester {
         } else {
             (
                 "disks are slow",
+                "VarveDiskSlow",
                 format!(
                     "the disk of {node} is slow: WAL writes take about {} ms",
                     disk.slow?.as_millis()
@@ -103,6 +106,7 @@ impl Ingester {
             impact: impact.to_owned(),
             remedy: remedy.to_owned(),
             group: group.to_owned(),
+            runbook: runbook.to_owned(),
             ..Default::default()
         })
     }
@@ -120,6 +124,7 @@ impl Ingester {
                      empty data directory and run `varve cluster forget`"
                 .to_owned(),
             group: "nodes have damaged files".to_owned(),
+            runbook: "VarveReplicaDamaged".to_owned(),
             ..Default::default()
         })
     }
@@ -165,6 +170,7 @@ impl Ingester {
                 self.quarantine.dir.display()
             ),
             group: "nodes have quarantined files".to_owned(),
+            runbook: "VarveReplicaDamaged".to_owned(),
             ..Default::default()
         })
     }

@@ -46,6 +46,7 @@ impl UnreadableObjects {
             impact: "the metrics in this object are missing; other groups are not affected".into(),
             remedy: "send a PUT or DELETE request for the group, or delete the object".into(),
             group: "objects with pushed metrics are unreadable".to_owned(),
+            runbook: "VarvePushedMetricsUnreadable".to_owned(),
             ..Default::default()
         };
         self.causes.lock().iter().map(problem).collect()

@@ -7,7 +7,8 @@
 //! A query over several tenants or clusters is divided into parts (`sources.rs`). The parts for this
 //! cluster are cached and sharded like any other query (`local.rs`).
 //!
-//! The querier stores only the selectors of its queries, in the bucket (`last_queried/`).
+//! The querier stores only the selectors of its queries, in the bucket (`last_queried/`). They show
+//! which metrics are unused (`unused.rs`).
 //!
 //! Each request is checked against `blocked_queries` (`admission.rs`). It is then tracked with its
 //! cost until it ends (`activity/`).
@@ -34,6 +35,7 @@ mod run;
 mod service;
 mod sources;
 mod spans;
+mod unused;
 mod usage;
 
 pub use activity::{MAX_LOAD_MINUTES, merge_activity, parse_query_id};
@@ -41,3 +43,4 @@ pub use config::Config;
 pub use features::{Features, UnknownFeature};
 pub use limits::CostLimits;
 pub use service::{Service, StartError, start};
+pub use unused::ClusterUses;

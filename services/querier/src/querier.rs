@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures::stream::{self, BoxStream, StreamExt};
 use varve_federation::{ListSource, decode_parts};
-use varve_model::{Error, Labels, Matcher, Metadata, TenantId, TimeRange};
+use varve_model::{Error, Labels, METRIC_NAME, Matcher, Metadata, TenantId, TimeRange};
 use varve_promql::engine::{EngineOptions, Query};
 use varve_promql::explain::PlanNode;
 use varve_promql::value::{QueryValue, ReadEstimate};
@@ -146,10 +146,7 @@ impl Querier for Service {
         let InstantQuery { query: q, time } = request;
         let this = &self.admit("query", &tenant, Subject::Query(&q, (time, time, 0)))?;
         let (limit, stats, sources) = (timeout_of(&q), q.stats, this.sources(&tenant, &q.clusters));
-        // The ruler's own checks do not show that a metric is in use.
-        if !this.caller.is_builtin || this.caller.owner.is_none() {
-            this.last_queried.record(this.tenants_of(&tenant), &q.expr, this.engine.options());
-        }
+        this.record_query(&tenant, &q.expr, this.added_labels());
         let query = query(RangeQuery { query: q, start: time, end: time, step: 0 });
         let run = this.run(&sources, tenant, query, (limit, stats));
         this.instrumented_with_timeout("query", limit, run).await
@@ -176,7 +173,7 @@ impl Querier for Service {
                 let this = &self.admit("query", tenant, Subject::Query(&q, times))?;
                 current.set(this.request.as_ref());
                 let limit = timeout_of(&q);
-                this.last_queried.record(this.tenants_of(tenant), &q.expr, this.engine.options());
+                this.record_query(tenant, &q.expr, this.added_labels());
                 let run = async move {
                     if let Some(joint) = joint {
                         let sources = joint.for_query(this, &q.clusters);
@@ -207,7 +204,7 @@ impl Querier for Service {
         let this = &self.admit("query_range", &tenant, Subject::range(&request))?;
         let q = &request.query;
         let (limit, stats, sources) = (timeout_of(q), q.stats, this.sources(&tenant, &q.clusters));
-        this.last_queried.record(this.tenants_of(&tenant), &q.expr, this.engine.options());
+        this.record_query(&tenant, &q.expr, this.added_labels());
         let run = this.run(&sources, tenant, query(request), (limit, stats));
         this.instrumented_with_timeout("query_range", limit, run).await
     }
@@ -223,7 +220,9 @@ impl Querier for Service {
         let times = (parts[0].start_ms, parts[0].end_ms, parts[0].step_ms);
         let (this, limit) =
             (&self.admit("execute", &tenant, Subject::Query(&q, times))?, timeout_of(&q));
-        this.last_queried.record(this.tenants_of(&tenant), &q.expr, this.engine.options());
+        // All parts of a request are for one member, so they have the same labels.
+        let added = parts[0].part.as_ref().map_or(&[][..], |part| &part.labels);
+        this.record_query(&tenant, &q.expr, added);
         for Query { limits, .. } in &mut parts {
             limits.series = lower(limits.series, q.limits.series);
             limits.samples = lower(limits.samples, q.limits.samples);
@@ -297,9 +296,7 @@ impl Querier for Service {
             // The permit is released once the chunks are fetched, so that a slow client cannot
             // block other queries.
             let _permit = this.acquire_permit(&tenant).await?;
-            selectors
-                .iter()
-                .for_each(|matchers| this.last_queried.record_selector(&tenant, matchers));
+            selectors.iter().for_each(|matchers| this.record_read(&tenant, matchers, &[]));
             let session = this.reader.session(tenant.clone());
             let (series, batches) =
                 session.sorted(&selectors, (range, rollup_columns), label_rewriter).await?;
@@ -366,6 +363,7 @@ impl Querier for Service {
     ) -> Result<QueryResponse<Vec<SeriesExemplars>>, Error> {
         let this =
             &self.admit("query_exemplars", &tenant, Subject::Selectors(&selectors, Some(range)))?;
+        this.record_list(&tenant, &selectors);
         this.instrumented("query_exemplars", &tenant, async {
             let sources = this.sources(&tenant, &clusters);
             let find = || sources.lists(this).exemplars(selectors.clone(), range);
@@ -386,6 +384,7 @@ impl Querier for Service {
     ) -> Result<QueryResponse<Batches<Labels>>, Error> {
         let this =
             &self.admit("series", &tenant, Subject::Selectors(&query.selectors, query.range))?;
+        this.record_list(&tenant, &query.selectors);
         if this.has_multiple_sources() {
             let list = |all: Arc<dyn ListSource>, query, budget| all.series(query, budget);
             return this.instrumented("series", &tenant, this.list_all(&tenant, query, list)).await;
@@ -428,6 +427,10 @@ impl Querier for Service {
             &tenant,
             Subject::Selectors(&query.selectors, query.range),
         )?;
+        // A list of metric names shows which metrics exist, and depends on none of them.
+        if name != METRIC_NAME {
+            this.record_list(&tenant, &query.selectors);
+        }
         if this.has_multiple_sources() {
             let name = Some(name);
             let list =

@@ -72,7 +72,8 @@ pub enum StartError {
     },
 }
 
-/// Creates a querier. If `federation` is set, queries also read its clusters.
+/// Creates a querier. If `federation` is set, queries also read its clusters. `selector_store` is
+/// the bucket and the local file in which the querier records the selectors of its queries.
 ///
 /// # Errors
 /// Fails if the metrics are already registered or the query log cannot be opened.
@@ -81,7 +82,7 @@ pub fn start(
     limits: Arc<dyn CostLimits>,
     tenant_registry: Arc<TenantRegistry>,
     (reader, federation): (Reader, Option<Arc<Federation>>),
-    bucket: Bucket,
+    selector_store: (Bucket, PathBuf),
     clock: Arc<dyn Clock>,
     registry: &Registry,
 ) -> Result<Arc<Service>, StartError> {
@@ -107,8 +108,11 @@ pub fn start(
     let slots = || FairSemaphore::new(config.max_concurrent, config.max_outstanding_per_tenant);
     let (concurrency, internal_concurrency, federated_concurrency) = (slots(), slots(), slots());
     let metrics = Metrics::new(registry)?;
-    let last_queried =
-        Arc::new(LastQueried::new(bucket, Arc::clone(&tenant_registry), Arc::clone(&clock)));
+    let last_queried = Arc::new(LastQueried::new(
+        selector_store,
+        Arc::clone(&tenant_registry),
+        Arc::clone(&clock),
+    ));
     let activity =
         Activity::new(Arc::clone(&clock), config.slow_query_threshold.0, metrics.clone());
     let open = |path: &PathBuf| {

@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use futures::{StreamExt, stream};
 use tokio::sync::mpsc;
 use varve_model::{Error, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
+use varve_promql::source::Reservation;
 use varve_query::{Session, Usage};
 use varve_service::{QueryResponse, StorageUsage, UsageQuery, ValueUsage};
 
@@ -24,38 +24,40 @@ impl Service {
         tenant: TenantId,
         query: UsageQuery,
     ) -> Result<QueryResponse<StorageUsage>, Error> {
-        let UsageQuery { matchers, by, range, before, limit } = query;
         let session = self.reader.session(tenant.clone());
-        let now = session.usage(&matchers, range, &by).await?;
-        let before = session.usage(&matchers, before, &by).await?;
-        let (count, mut total) = (now.by_value.len(), ValueUsage::default());
-        for estimate in now.by_value.values() {
-            total.series += estimate.series;
-            total.samples += estimate.samples;
-            total.bytes += estimate.bytes;
-        }
-        total.series_before = before.by_value.values().map(|estimate| estimate.series).sum();
-        let mut values = top_values(&now, limit);
-        for entry in &mut values {
-            entry.series_before =
-                before.by_value.get(&entry.value).map_or(0, |earlier| earlier.series);
-        }
+        let now = session.usage(&query.matchers, query.range, &query.by).await?;
+        let before = session.usage(&query.matchers, query.before, &query.by).await?;
+        let mut usage = summarize(&now, &before, query.limit);
         let mut warning = None;
-        let mut queries_tracked_since = None;
-        if by == METRIC_NAME {
+        if query.by == METRIC_NAME {
             match self.last_queried.read(&tenant).await {
                 Ok(log) => {
-                    set_last_queried(&mut values, &log, &session, range).await?;
-                    queries_tracked_since = Some(log.complete_since());
+                    set_last_queried(&mut usage.values, &log, &session, query.range).await?;
+                    usage.queries_tracked_since = Some(log.complete_since());
                 }
                 Err(error) => warning = Some(format!("failed to read query times: {error}")),
             }
         }
-        let usage = StorageUsage { total, count, values, queries_tracked_since };
         let mut response = with_coverage(&session, usage);
         response.warnings.extend(warning);
         Ok(response)
     }
+}
+
+/// Returns the totals and the `limit` label values with the most series, without query times.
+pub(crate) fn summarize(now: &Usage, before: &Usage, limit: usize) -> StorageUsage {
+    let mut total = ValueUsage::default();
+    for estimate in now.by_value.values() {
+        total.series += estimate.series;
+        total.samples += estimate.samples;
+        total.bytes += estimate.bytes;
+    }
+    total.series_before = before.by_value.values().map(|estimate| estimate.series).sum();
+    let mut values = top_values(now, limit);
+    for entry in &mut values {
+        entry.series_before = before.by_value.get(&entry.value).map_or(0, |earlier| earlier.series);
+    }
+    StorageUsage { total, count: now.by_value.len(), values, queries_tracked_since: None }
 }
 
 /// Sets the time of each metric's last query from the selectors in `log`.
@@ -72,9 +74,9 @@ async fn set_last_queried(
         let selected: Vec<String> = match &matchers[..] {
             _ if remaining.is_empty() => break,
             [m] if m.name() == METRIC_NAME && m.op() == MatchOp::Equal => vec![m.value().into()],
-            [m, ..] if m.name() != METRIC_NAME && lookups < MAX_INDEX_LOOKUPS => {
+            _ if needs_index(&matchers) && lookups < MAX_INDEX_LOOKUPS => {
                 lookups += 1;
-                metric_names(session, matchers, range).await?
+                metric_names(session, matchers, range).await?.0
             }
             _ => {
                 let matches = |name: &str| {
@@ -92,18 +94,29 @@ async fn set_last_queried(
     Ok(())
 }
 
-/// Returns the metric names of the matching series.
-async fn metric_names(
+/// Returns whether the metrics of a selector depend on other labels than the metric name.
+pub(crate) fn needs_index(matchers: &[Matcher]) -> bool {
+    matchers.iter().any(|matcher| matcher.name() != METRIC_NAME)
+}
+
+/// Returns the metric names of the matching series, and the reservations for their memory.
+pub(crate) async fn metric_names(
     session: &Arc<Session>,
     matchers: Vec<Matcher>,
     range: TimeRange,
-) -> Result<Vec<String>, Error> {
+) -> Result<(Vec<String>, Vec<Reservation>), Error> {
     let (sender, mut receiver) = mpsc::channel(1);
     let read =
         async move { session.label_values(METRIC_NAME, &[matchers], range, 0, &sender).await };
-    let names = stream::poll_fn(|context| receiver.poll_recv(context));
-    let names = names.map(|(page, _reservation)| page).concat();
-    let (result, names) = tokio::join!(read, names);
+    let collect = async {
+        let (mut names, mut reservations) = (Vec::new(), Vec::new());
+        while let Some((page, reservation)) = receiver.recv().await {
+            names.extend(page);
+            reservations.push(reservation);
+        }
+        (names, reservations)
+    };
+    let (result, names) = tokio::join!(read, collect);
     result.map(|()| names)
 }
 

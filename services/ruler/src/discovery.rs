@@ -120,6 +120,16 @@ impl DiscoveryCache {
         all
     }
 
+    /// Returns the owner and the definition of each group. A group can appear several times, because
+    /// its previous version keeps running after an invalid edit.
+    pub(crate) fn all_configs(&self) -> impl Iterator<Item = (&TenantId, &GroupConfig)> {
+        let configured = self.configured.iter().map(|group| (&group.key.tenant, &group.config));
+        let uploaded =
+            self.uploaded.iter().flat_map(|((owner, _), groups)| repeat(owner).zip(groups));
+        let running = self.groups.values().map(|group| (&group.key.tenant, &group.config));
+        configured.chain(uploaded).chain(running)
+    }
+
     /// Returns the recorded metrics that do not keep a value of the label active.
     ///
     /// Only senders create clusters, so no rule output counts for `cluster`. Other labels may come

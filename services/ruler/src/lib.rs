@@ -20,6 +20,7 @@ mod kubernetes;
 mod late;
 mod limits;
 mod listing;
+mod metric_uses;
 mod metrics;
 mod problems;
 mod removed;

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use varve_alerting::DeliveryFailure;
 use varve_wire::v1::ClusterProblem;
 
 use crate::Ruler;
@@ -16,52 +17,67 @@ const REPORTED_DELAY_MS: i64 = 300_000;
 impl Ruler {
     /// Returns the problems with this node's Alertmanagers, rule sources and groups.
     pub fn problems(&self) -> Vec<ClusterProblem> {
-        let failing = self.deps.notifier.failing().into_iter();
+        let (mut failing, mut refusing) = (Vec::new(), Vec::new());
+        for DeliveryFailure { address, refused_tenant, error } in self.deps.notifier.failing() {
+            let error = printable(&error);
+            match refused_tenant {
+                None => failing.push(format!("failed to send alerts to {address}: {error}")),
+                Some(tenant) => refusing.push(format!(
+                    "{address} refused an invalid alert of tenant {tenant}: {error}"
+                )),
+            }
+        }
         let (listing_errors, object_errors) = self.kubernetes_errors();
         let load_errors = self.load_errors.lock().clone();
         let all = [
             problems(
-                "Alertmanagers are failing",
-                failing.map(|(address, e)| format!("failed to send alerts to {address}: {e}")),
+                ("Alertmanagers are failing", "VarveAlertsNotSent"),
+                failing,
                 "this Alertmanager does not receive alerts",
                 "check that the Alertmanager is running and that its entry in ruler.alerting or in the \
                  tenant's alertmanagers limit is correct",
             ),
             problems(
-                "errors prevent rules from loading",
+                ("Alertmanagers refuse some alerts", "VarveAlertsNotSent"),
+                refusing,
+                "the invalid alerts cause no notifications; all other alerts are delivered",
+                "correct the labels or annotations of the rule; this problem ends five minutes after \
+                 the last refusal",
+            ),
+            problems(
+                ("errors prevent rules from loading", "VarveRulesNotLoaded"),
                 load_errors,
                 "these rules are not loaded; their last valid version, if any, stays in effect",
                 "fix the error; the rules are reloaded automatically",
             ),
             problems(
-                "rules are behind",
+                ("rules are behind", "VarveRulesBehind"),
                 self.delays(),
                 "alerts keep their state, and recorded series end until the rules have caught up",
-                "check the Alerts and Senders pages; see the runbook for VarveRulesBehind",
+                "check the Alerts and Senders pages",
             ),
             problems(
-                "tenants have too many alerts",
+                ("tenants have too many alerts", "VarveAlertLimitReached"),
                 self.limited_tenants(),
                 "the rule creates no new alerts; existing alerts fire and resolve as usual",
-                "make the rule select fewer series, or raise the limit; see the runbook for \
-                 VarveAlertLimitReached",
+                "make the rule select fewer series, or raise the limit",
             ),
             problems(
-                "rules are failing",
+                ("rules are failing", "VarveRulesFailing"),
                 self.failing_rules(),
                 "the series and alerts of the rule are missing or outdated",
-                "resolve the evaluation error; see the runbook for VarveRulesFailing",
+                "resolve the evaluation error",
             ),
             self.duplicate_problems(),
             problems(
-                "listings of PrometheusRule objects are failing",
+                ("listings of PrometheusRule objects are failing", "VarveRulesNotLoaded"),
                 listing_errors,
                 "changes to these objects are not applied; the known rules stay in effect",
                 "check that the API server is reachable, and that Varve's service account may list \
                  prometheusrules",
             ),
             problems(
-                "PrometheusRule objects are invalid",
+                ("PrometheusRule objects are invalid", "VarveRulesNotLoaded"),
                 object_errors,
                 "the object is not loaded; its last valid version, if any, stays in effect",
                 "fix or delete the object; it is reloaded automatically",
@@ -121,13 +137,14 @@ impl Ruler {
 
 /// Returns one problem for each summary.
 fn problems(
-    group: &str,
+    (group, runbook): (&str, &str),
     summaries: impl IntoIterator<Item = String>,
     impact: &str,
     remedy: &str,
 ) -> Vec<ClusterProblem> {
     let (group, impact, remedy) = (group.to_owned(), impact.to_owned(), remedy.to_owned());
-    let common = ClusterProblem { group, impact, remedy, ..Default::default() };
+    let common =
+        ClusterProblem { group, impact, remedy, runbook: runbook.to_owned(), ..Default::default() };
     summaries.into_iter().map(|summary| ClusterProblem { summary, ..common.clone() }).collect()
 }
 

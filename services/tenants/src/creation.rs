@@ -104,8 +104,9 @@ impl TenantManager {
                 "writes and rule uploads of new tenants fail; existing tenants are not affected"
                     .to_owned(),
             remedy: "fix the client that sends unintended tenant names, delete unused tenants, or \
-                     raise the limit; see the runbook for VarveTenantLimitReached"
+                     raise the limit"
                 .to_owned(),
+            runbook: "VarveTenantLimitReached".to_owned(),
             group: "nodes are refusing new tenants".to_owned(),
             ..ClusterProblem::default()
         })

@@ -2,7 +2,7 @@
 
 use clap::Subcommand;
 use serde_json::to_string_pretty;
-use varve_admin_client::tenants;
+use varve_admin_client::{tenants, unused_metrics};
 use varve_model::TenantId;
 use varve_runtime::config::HumanDuration;
 
@@ -21,6 +21,21 @@ pub(crate) enum TenantsCommand {
         tenant: TenantId,
         #[command(flatten)]
         report: ReportFlags,
+    },
+    /// List the metrics that no query or rule has read for a period, and print the relabeling rule
+    /// that drops them at the sender. Fails without a rule if Varve may have missed reads.
+    UnusedMetrics {
+        /// Tenant name.
+        #[arg(value_parser = TenantId::new, default_value = "anonymous")]
+        tenant: TenantId,
+        /// Length of the period without reads, which ends now.
+        #[arg(long, default_value = "30d")]
+        period: HumanDuration,
+        /// Maximum number of metrics in the list and in the rule, up to 10000.
+        #[arg(long, default_value_t = 50)]
+        limit: usize,
+        #[command(flatten)]
+        server: ServerFlags,
     },
     /// Delete a tenant and all of its data after a grace period. Without --yes, only shows which
     /// data would be deleted.
@@ -64,6 +79,9 @@ impl TenantsCommand {
                 Ok(to_string_pretty(&server.client()?.tenant_report(Some(&tenant)).await?)?)
             }
             Self::Show { tenant, report } => tenants::show(&report.server.client()?, &tenant).await,
+            Self::UnusedMetrics { tenant, period, limit, server } => {
+                unused_metrics(&server.client()?, &tenant, period, limit, print).await
+            }
             Self::Delete { tenant, grace_period, yes, server } => {
                 tenants::delete(&server.client()?, &tenant, grace_period, yes).await
             }

@@ -20,11 +20,21 @@ const PANELS: [&str; 7] = [
     "count(requests{cluster=~'$cluster'})",
 ];
 
-/// Returns a Grafana dashboard with the panels.
+/// The panels whose results depend on the server of an HA pair.
+const NOISY_PANELS: [&str; 5] = [
+    "pod_memory{cluster=~'$cluster'}",
+    "sum(pod_memory{cluster=~'$cluster'})",
+    "avg_over_time(pod_memory{cluster=~'$cluster'}[$range])",
+    "rate(pod_cpu{cluster=~'$cluster'}[5m])",
+    "sum(rate(pod_cpu{cluster=~'$cluster'}[$range]))",
+];
+
+/// Returns a Grafana dashboard with all panels.
 pub(super) fn dashboard() -> Value {
     let variable = json!({"name": "cluster", "type": "query", "query": "label_values(cluster)"});
     let panel = |expr: &str| json!({"title": expr, "targets": [{"expr": expr.replace("$range", "$__rate_interval")}]});
-    json!({"title": "Cluster", "templating": {"list": [variable]}, "panels": PANELS.map(panel)})
+    let panels = Vec::from_iter(PANELS.into_iter().chain(NOISY_PANELS).map(panel));
+    json!({"title": "Cluster", "templating": {"list": [variable]}, "panels": panels})
 }
 
 /// Returns the queries of the panels for all clusters.

@@ -4,11 +4,13 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use varve_model::date::CivilTime;
+use varve_tests::certificates::Authority;
 use varve_tests::guide::{examples, merge, parse_yaml};
 use varve_tests::http;
 use varve_tests::oracle::{Oracle, OracleOptions};
 use varve_tests::process::wait_for;
-use varve_tests::varve::{Varve, status};
+use varve_tests::varve::Varve;
+use varve_wire::v1::ClusterStatus;
 
 use super::TIMEOUT;
 use super::graphs::{Bounds, Graph, dashboard, queries};
@@ -18,6 +20,8 @@ use crate::BINARY;
 
 /// The result of a rule whose range starts before the first write to Varve.
 const DAYS_WITH_DATA: &str = "requests:days_with_data";
+/// The token of the operator.
+const TOKEN: &str = "token-of-the-operator";
 
 /// A reader of the guide, who uses each code block once and in order.
 struct Operator<'a> {
@@ -25,6 +29,8 @@ struct Operator<'a> {
     blocks: std::vec::IntoIter<String>,
     config: Value,
     varve: Varve,
+    /// The exported environment variables.
+    env: Vec<(String, String)>,
 }
 
 impl Operator<'_> {
@@ -32,10 +38,25 @@ impl Operator<'_> {
         self.blocks.next().expect("the guide has another code block")
     }
 
-    /// Returns the URL at a JSON pointer in the next block.
-    fn url(&mut self, pointer: &str) -> String {
+    /// Returns the URL at a JSON pointer in the next block, which must also have `credentials`. The
+    /// test's own requests use a password in the URL instead.
+    fn url(&mut self, pointer: &str, credentials: &str) -> String {
         let values = parse_yaml(&self.next_block());
-        values.pointer(pointer).and_then(Value::as_str).expect(pointer).to_owned()
+        assert!(values.to_string().contains(credentials), "{values}");
+        with_password(values.pointer(pointer).and_then(Value::as_str).expect(pointer))
+    }
+
+    /// Runs the next block, which exports variables.
+    fn export(&mut self) {
+        let block = self.next_block();
+        let assignments = block.split("VARVE_").skip(1).filter_map(|text| text.split_once('='));
+        for (name, text) in assignments {
+            let value = match text.strip_prefix("$(cat ").and_then(|rest| rest.split_once(')')) {
+                Some((file, _)) => std::fs::read_to_string(self.dir.join(file)).expect(file),
+                None => text.split_whitespace().next().expect("a value").to_owned(),
+            };
+            self.env.push((format!("VARVE_{name}"), value.trim().to_owned()));
+        }
     }
 
     /// Adds the next block to the configuration.
@@ -56,7 +77,7 @@ impl Operator<'_> {
         let words = command.split_whitespace().skip(1).filter(|word| *word != "\\");
         let mut command = std::process::Command::new(BINARY);
         command.args(words.map(|word| word.trim_matches('\''))).current_dir(self.dir);
-        let output = command.output().expect("run varve");
+        let output = command.envs(self.env.clone()).output().expect("run varve");
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         if output.status.success() { Ok(text) } else { Err(text) }
     }
@@ -69,6 +90,32 @@ impl Operator<'_> {
         let is_expected = expected.iter().all(|text| output.contains(text));
         assert!(is_expected && !output.contains("warning"), "{command}{output}");
     }
+}
+
+fn with_password(url: &str) -> String {
+    url.replace("https://", "https://test:secret@")
+}
+
+/// Writes certificates and credentials, and returns a configuration that requires them.
+fn secure_config(dir: &Path) -> Value {
+    Authority::new(dir, "ca").issue(dir, "server", &["127.0.0.1"], 2100);
+    let web = json!({
+        "tls_server_config": {"cert_file": "server.pem", "key_file": "server.key"},
+        "basic_auth_users": {"test": bcrypt::hash("secret", 4).expect("hash")},
+    });
+    for (name, content) in [("web.yml", web.to_string()), ("operator.token", format!("{TOKEN}\n"))]
+    {
+        std::fs::write(dir.join(name), content).expect("write a file");
+    }
+    let users = json!([
+        {"name": "test", "tenants": ["*"], "allow": ["read", "write", "admin"]},
+        {"name": "operator", "token_file": dir.join("operator.token"), "tenants": ["*"], "allow": ["read", "admin"]},
+    ]);
+    json!({
+        "bucket": {"url": dir.join("bucket")},
+        "server": {"admin_api": true, "web_config_file": dir.join("web.yml")},
+        "auth": {"inline": {"users": users}},
+    })
 }
 
 fn rfc3339(minutes: i64) -> String {
@@ -100,17 +147,16 @@ fn no_step_of_the_guide_changes_a_graph() {
     });
     deliver(&original.write_url(), "anonymous", &request(downsampled.concat(), &[PROMETHEUS]));
     write_files(dir);
-    let config = json!({"bucket": {"url": dir.join("bucket")}, "server": {"admin_api": true}});
-    let varve = Varve::new(BINARY, "varve", dir).config(&config.to_string()).started();
-    let (url, thanos) = (varve.url(""), old.query.url());
+    let config = secure_config(dir);
+    let varve = Varve::new(BINARY, "varve", dir).https().config(&config.to_string()).started();
+    let (url, thanos) = (with_password(&varve.url("")), old.query.url());
     let (first_write, switch) = (history.raw.end - 2 * HOUR, history.raw.end - HOUR);
     let date = |minutes| rfc3339(minutes)[..10].to_owned();
     let placeholders = [
         ("thanos-query:9090", thanos.replace("http://", "")),
         ("thanos-query:10901", old.query.address()),
-        ("varve:9009", url.replace("http://", "")),
-        ("https://varve.example.org", url.clone()),
-        ("http://varve.monitoring.svc:9009", url.clone()),
+        ("https://varve.example.org", varve.url("")),
+        ("https://varve.monitoring.svc:9009", varve.url("")),
         ("/etc/thanos", dir.display().to_string()),
         ("2026-12-20T12:00:00Z", rfc3339(switch)),
         ("2026-12-20T13:00:00Z", rfc3339(switch + HOUR)),
@@ -122,12 +168,13 @@ fn no_step_of_the_guide_changes_a_graph() {
     ];
     let fill = |block| placeholders.iter().fold(block, |b: String, (old, new)| b.replace(old, new));
     let blocks = Vec::from_iter(examples("docs/operations/migration.md").into_iter().map(fill));
-    let mut operator = Operator { dir, blocks: blocks.into_iter(), config, varve };
+    let mut operator = Operator { dir, blocks: blocks.into_iter(), config, varve, env: Vec::new() };
 
     // Steps 1 and 2: set the replica labels, and write to both systems.
     operator.configure();
     operator.restart();
-    let write_url = operator.url("/prometheus/prometheusSpec/remoteWrite/0/url");
+    let write_url = operator.url("/prometheus/prometheusSpec/remoteWrite/0/url", "authorization");
+    operator.export();
     let senders = old.write_to_both(&history, first_write, &write_url);
     let check_raw = |url: &str, start: i64, step: i64| {
         let now = senders.catch_up();
@@ -153,9 +200,9 @@ fn no_step_of_the_guide_changes_a_graph() {
         value(&format!("min(min_over_time({DAYS_WITH_DATA}[1h]))"))
     });
     assert!(days > 0.99, "the first result covers {days} days");
-    let all_match = ["7 queries: 7 match"];
+    let all_match = ["12 queries: 12 match"];
     operator.run(&all_match);
-    let grafana = operator.url("/grafana/sidecar/datasources/url");
+    let grafana = operator.url("/url", "Bearer");
     let bounds = [(&history.hourly, HOUR), (&history.five_minutes, 5)]
         .map(|(minutes, window)| Bounds::new(&thanos, original.url(), minutes, window));
     let check_all = || {
@@ -169,7 +216,7 @@ fn no_step_of_the_guide_changes_a_graph() {
 
     // Step 6: import the history. No comparison may succeed because Varve reads from Thanos.
     for command in operator.blocks.as_slice().iter().filter(|block| block.contains("compare")) {
-        assert!(operator.try_run(command).expect_err(command).contains("7 differ"));
+        assert!(operator.try_run(command).expect_err(command).contains("12 differ"));
     }
     operator.run(&["samples imported"]);
     operator.run(&all_match);
@@ -184,8 +231,12 @@ fn no_step_of_the_guide_changes_a_graph() {
     operator.config["federation"] = json!({});
     operator.restart();
     check_all();
-    operator.varve.ship();
-    operator.varve.compact(&[("force", "true")]);
+    for (route, params) in [("ship", &[][..]), ("compact", &[("force", "true")])] {
+        let response = http::post(&format!("{url}/api/v1/admin/{route}"), params);
+        assert_eq!(response.status, 200, "{route}: {}", response.body);
+    }
     check_all();
-    assert_eq!(status(&operator.varve).expect("the cluster status").problems, []);
+    let status = operator.try_run("varve cluster status --json").expect("the cluster status");
+    let status: ClusterStatus = serde_json::from_str(&status).expect(&status);
+    assert_eq!(status.problems, []);
 }

@@ -1,10 +1,13 @@
 //! The samples of two clusters with HA pairs, and the bucket that the Thanos compactor makes of them.
 
+use std::collections::BTreeMap;
 use std::f64::consts::TAU;
 use std::ops::Range;
 use std::path::Path;
 use std::process::Command;
 
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use varve_model::{Labels, Series};
 use varve_runtime::{Clock, SystemClock};
 use varve_tests::thanos::{objstore, write_block};
@@ -15,6 +18,7 @@ pub(super) const HOUR: i64 = 60;
 pub(super) const DAY: i64 = 24 * HOUR;
 /// The length of the largest blocks of Thanos.
 const FORTNIGHT: i64 = 14 * DAY;
+const POD_LIFETIME: i64 = DAY + 437;
 pub(super) const CLUSTERS: [&str; 2] = ["eks-01", "eks-02"];
 pub(super) const PROMETHEUS: (&str, &str) = ("prometheus", "monitoring/k8s");
 /// The metric that Thanos Ruler has recorded.
@@ -60,6 +64,7 @@ impl History {
         // The name of the gauge suggests a counter, and the name of the counter suggests a gauge.
         let mut all =
             ["connection_count", "node:cpus:sum", "requests"].map(|name| empty(name, &[]));
+        let mut pods = BTreeMap::new();
         for minute in minutes {
             let age = minute - self.hourly.start;
             if outages.iter().any(|start| (*start..start + 3 * HOUR).contains(&age)) {
@@ -79,8 +84,19 @@ impl History {
             for (series, value) in all.iter_mut().zip(values) {
                 series.floats.push(time, value * size as f64, 0);
             }
+            // The servers see different values of these series, and see a new pod a minute apart.
+            let Some(replica) = replica else { continue };
+            let (pod, pod_age) = ((age + replica) / POD_LIFETIME, (age + replica) % POD_LIFETIME);
+            let noise = StdRng::seed_from_u64((2 * age + replica) as u64).random_range(0.0..0.5);
+            let values = [100.0 * (0.75 + noise), 60.0 * ((pod_age - replica + 2) as f64 + noise)];
+            for (name, value) in ["pod_memory", "pod_cpu"].into_iter().zip(values) {
+                let new = || empty(name, &[("pod", &pod.to_string())]);
+                pods.entry((name, pod)).or_insert_with(new).floats.push(time, value.round(), 0);
+            }
         }
-        all.into()
+        let mut all = Vec::from_iter(all.into_iter().chain(pods.into_values()));
+        all.sort_by(|a, b| a.labels.cmp(&b.labels));
+        all
     }
 
     /// Writes raw blocks to `bucket`. `thanos` then compacts, downsamples and expires them.

@@ -2,6 +2,7 @@
 
 mod graphs;
 mod guide;
+mod ha_noise;
 mod history;
 mod old_system;
 mod other_systems;

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use varve_tests::alertmanager::{Alertmanager, Receiver};
 use varve_tests::client::Client;
 use varve_tests::process::{free_port, wait_for};
 use varve_tests::varve::Varve;
@@ -28,6 +29,34 @@ fn status_reports_unreachable_alertmanager_and_invalid_rule_file() {
         let output = varve.cluster(&["status"]).ok()?;
         (output.contains(&alertmanager) && output.contains(&broken)).then_some(())
     });
+}
+
+#[test]
+fn status_distinguishes_a_refused_alert_from_a_failing_alertmanager() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let Some(alertmanager) = Alertmanager::start("am", dir.path(), &Receiver::start(), &[]) else {
+        return;
+    };
+    // This Alertmanager refuses label names with dots.
+    let expr = r#"vector(1) or label_replace(vector(1), "a.b", "c", "", "")"#;
+    let rules = dir.path().join("rules.yml");
+    let text =
+        format!("groups: [{{name: g, interval: 1s, rules: [{{alert: A, expr: '{expr}'}}]}}]");
+    std::fs::write(&rules, text).expect("write rules");
+    let config = format!(
+        "ruler: {{rule_files: ['{}'], alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{}']}}]}}]}}}}\n",
+        rules.display(),
+        alertmanager.address()
+    );
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    let output = wait_for("the status reports the refusal", Duration::from_secs(60), || {
+        varve.cluster(&["status"]).ok().filter(|output| output.contains("a.b"))
+    });
+    assert!(output.contains("refused an invalid alert of tenant anonymous"), "{output}");
+    assert!(!output.contains("does not receive alerts"), "{output}");
+    let stored =
+        varve_tests::http::get(&format!("http://{}/api/v2/alerts", alertmanager.address()), &[]);
+    assert_eq!(stored.json().as_array().map(Vec::len), Some(1), "{}", stored.body);
 }
 
 #[test]

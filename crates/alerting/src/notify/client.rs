@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
+use reqwest::StatusCode;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderValue};
 use tokio::sync::watch;
 use varve_model::with_causes;
@@ -30,6 +31,21 @@ pub(super) const MAX_BATCH_SIZE: usize = 256;
 /// Maximum length of the part of an error response that is reported, in bytes.
 const MAX_ERROR_BYTES: usize = 500;
 
+/// A recent failure to deliver alerts to one Alertmanager.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DeliveryFailure {
+    /// The URL of the Alertmanager.
+    pub address: String,
+    /// The tenant whose batch had invalid alerts, if the Alertmanager is otherwise working. It has
+    /// then stored the valid alerts of the batch.
+    pub refused_tenant: Option<String>,
+    /// The connection error, or the status and the start of the response.
+    pub error: String,
+}
+
+/// The last failure of each URL, and its time.
+type Failures = BTreeMap<String, (Instant, DeliveryFailure)>;
+
 /// An HTTP client with the credentials and TLS settings of one Alertmanager set.
 #[derive(Clone)]
 pub(super) struct Client {
@@ -37,8 +53,7 @@ pub(super) struct Client {
     /// replaced when a credential or certificate file changes.
     http: watch::Receiver<Arc<Result<reqwest::Client, String>>>,
     metrics: Metrics,
-    /// The time and error of the last request, for each URL whose last request failed.
-    failed: Arc<Mutex<BTreeMap<String, (Instant, String)>>>,
+    failed: Arc<Mutex<Failures>>,
 }
 
 /// Returns the trimmed contents of `file` if it is set, and `text` otherwise.
@@ -96,11 +111,11 @@ impl Client {
         Self { http, metrics, failed: Arc::default() }
     }
 
-    /// Returns the URL and error of each Alertmanager whose last request failed recently.
-    pub(super) fn failing(&self) -> Vec<(String, String)> {
+    /// Returns the recent failure of each Alertmanager that has one.
+    pub(super) fn failing(&self) -> Vec<DeliveryFailure> {
         let mut failed = self.failed.lock();
         failed.retain(|_, (at, _)| at.elapsed() < FAILURE_RETENTION);
-        failed.iter().map(|(address, (_, error))| (address.clone(), error.clone())).collect()
+        failed.values().map(|(_, failure)| failure.clone()).collect()
     }
 
     /// Counts alerts that were dropped because the queue was full or a request failed.
@@ -111,23 +126,39 @@ impl Client {
     /// Sends the queued alerts to one Alertmanager, without retries, until the queue is closed.
     pub(super) async fn deliver(self, address: String, mut queue: queue::Receiver) {
         while let Some(batch) = queue.next_batch(MAX_BATCH_SIZE).await {
-            let alerts = batch.len() as u64;
-            if let Err(error) = self.post(&address, &batch).await {
-                tracing::error!(alertmanager = address, alerts, error, "failed to send alerts");
-                self.failed.lock().insert(address.clone(), (Instant::now(), error));
-                self.record_dropped(&address, alerts);
-            } else {
-                self.failed.lock().remove(&address);
+            let (alerts, tenant) = (batch.len() as u64, batch.first().map_or("", |a| &a.tenant));
+            let Err((status, error)) = self.post(&address, tenant, &batch).await else {
+                // The success of another batch does not show that the invalid alerts are gone.
+                let is_unresolved =
+                    |url: &String, (_, failure): &mut (Instant, DeliveryFailure)| {
+                        *url != address || failure.refused_tenant.is_some()
+                    };
+                self.failed.lock().retain(is_unresolved);
                 self.metrics.alerts_sent.with_label_values(&[&address]).inc_by(alerts);
-            }
+                continue;
+            };
+            tracing::error!(alertmanager = address, tenant, alerts, error, "failed to send alerts");
+            self.record_dropped(&address, alerts);
+            // Alertmanager stores the valid alerts of a batch before it returns 400. A proxy or a TLS
+            // port returns the same status, but also for an empty batch.
+            let is_partial = status == Some(StatusCode::BAD_REQUEST)
+                && self.post(&address, tenant, &[]).await.is_ok();
+            let refused_tenant = is_partial.then(|| tenant.to_owned());
+            let failure = DeliveryFailure { address: address.clone(), refused_tenant, error };
+            self.failed.lock().insert(address.clone(), (Instant::now(), failure));
         }
     }
 
-    async fn post(&self, address: &str, alerts: &[PostableAlert]) -> Result<(), String> {
-        let tenant = alerts.first().map_or("", |alert| &alert.tenant);
-        let http = (**self.http.borrow()).clone()?;
+    /// Sends one batch. An error has the status of the response, if there was one, and a description.
+    async fn post(
+        &self,
+        address: &str,
+        tenant: &str,
+        alerts: &[PostableAlert],
+    ) -> Result<(), (Option<StatusCode>, String)> {
+        let http = (**self.http.borrow()).clone().map_err(|error| (None, error))?;
         let request = http.post(address).header(TENANT_HEADER, tenant).json(alerts);
-        let mut response = request.send().await.map_err(|error| with_causes(&error))?;
+        let mut response = request.send().await.map_err(|error| (None, with_causes(&error)))?;
         let status = response.status();
         if status.is_success() {
             return Ok(());
@@ -135,6 +166,6 @@ impl Client {
         // A tenant's server is not trusted, so the body is not read to its end.
         let start = response.chunk().await.ok().flatten().unwrap_or_default();
         let text = String::from_utf8_lossy(&start[..start.len().min(MAX_ERROR_BYTES)]);
-        Err(format!("{status}: {text}"))
+        Err((Some(status), format!("{status}: {text}")))
     }
 }

@@ -25,6 +25,7 @@ use varve_runtime::memory::MemoryPool;
 use crate::alerts::{TENANT_LABEL, serialize_labels};
 use crate::metrics::Metrics;
 use crate::{AlertSink, AlertingConfig, AlertmanagerConfig, OutgoingAlert};
+pub use client::DeliveryFailure;
 use client::{Client, MAX_BATCH_SIZE, http_client};
 use targets::Targets;
 
@@ -192,8 +193,9 @@ impl Notifier {
         self.targets_of(tenant).iter().flat_map(|targets| targets.addresses()).collect()
     }
 
-    /// Returns the URL and error of each Alertmanager whose last request failed recently.
-    pub fn failing(&self) -> Vec<(String, String)> {
+    /// Returns the Alertmanagers whose last request failed, or that have refused alerts, in the last
+    /// five minutes.
+    pub fn failing(&self) -> Vec<DeliveryFailure> {
         let routing = self.routing.read();
         let all = self.shared.iter().chain(routing.entries.values());
         let mut failing: Vec<_> = all.flat_map(|targets| targets.client.failing()).collect();

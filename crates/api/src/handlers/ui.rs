@@ -28,6 +28,10 @@ pub(crate) static STYLE: Asset =
     Asset::new("text/css; charset=utf-8", include_str!("../../../../ui/dist/app.css"));
 pub(crate) static LICENSES: Asset =
     Asset::new("text/plain; charset=utf-8", include_str!("../../../../ui/dist/licenses.txt"));
+pub(crate) static RUNBOOKS: Asset = Asset::new(
+    "text/plain; charset=utf-8",
+    include_str!("../../../../docs/operations/runbooks.md"),
+);
 pub(crate) static ICON: Asset =
     Asset::new("image/svg+xml", include_str!("../../../../ui/icon.svg"));
 

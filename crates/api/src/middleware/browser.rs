@@ -18,14 +18,12 @@ use varve_auth::Authenticator;
 
 use super::authorize::reject;
 use crate::permission::{Permission, Permissions};
+use crate::request::caller::UI_HEADER;
 use crate::request::peer::Peer;
 use crate::request::tenant::TenantSources;
 use crate::response::envelope::ApiError;
 use crate::services::{AllowedHost, AllowedOrigin};
 
-/// A header that the web UI sends. Another origin would need a preflight to send it, and no
-/// preflight response allows it.
-const UI_HEADER: &str = "x-varve-ui";
 /// The top-level domains that are not in the public DNS (RFC 6761, ICANN resolution 2024.07.29.06).
 const PRIVATE_DOMAINS: [&str; 2] = ["localhost", "internal"];
 

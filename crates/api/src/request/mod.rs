@@ -10,3 +10,4 @@ pub(crate) mod peer;
 pub(crate) mod scope;
 pub(crate) mod tenant;
 pub(crate) mod time;
+pub(crate) mod zstd_body;

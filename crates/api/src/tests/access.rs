@@ -13,7 +13,7 @@ use super::{TestResponse, example_path, send};
 use crate::routes::routes;
 
 /// All paths that are served without authentication.
-const PUBLIC_PATHS: [&str; 15] = [
+const PUBLIC_PATHS: [&str; 16] = [
     "/",
     "/-/healthy",
     "/-/ready",
@@ -29,6 +29,7 @@ const PUBLIC_PATHS: [&str; 15] = [
     "/ui/app.js",
     "/ui/icon.svg",
     "/ui/licenses.txt",
+    "/ui/runbooks.md",
 ];
 
 /// Returns the paths of all routes with their parameters filled in.
@@ -137,6 +138,7 @@ async fn routes_enforce_user_permissions() {
         (&post, "/metrics/job/a", "reader"),
         (&get, "/api/v1/status/tsdb", "writer some"),
         (&get, "/api/v1/status/usage", "writer"),
+        (&get, "/api/v1/status/unused_metrics", "writer some"),
         (&get, "/config/v1/rules", "writer some"),
         (&post, "/config/v1/rules/x", "reader writer some"),
         (&get, "/metrics", "reader writer owner some"),

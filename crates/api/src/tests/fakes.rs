@@ -717,6 +717,14 @@ impl Admin for Fake {
         Ok(Arc::default())
     }
 
+    async fn unused_metrics(
+        &self,
+        _: TenantId,
+        _: varve_service::UnusedMetricsQuery,
+    ) -> Result<QueryResponse<varve_service::UnusedMetrics>, Error> {
+        Ok(QueryResponse::default())
+    }
+
     async fn sender_gaps(&self, _: Sender) -> Result<varve_wire::v1::SenderGaps, Error> {
         Ok(varve_wire::v1::SenderGaps::default())
     }

@@ -101,6 +101,30 @@ async fn size_and_memory_limits_apply_before_the_write() {
 }
 
 #[tokio::test]
+async fn zstd_has_the_size_and_memory_limits_of_snappy() {
+    let with_size = |bytes: usize| zstd::bulk::compress(&vec![0; bytes], 1).unwrap();
+    let without_size = |bytes: usize| zstd::encode_all(&vec![0; bytes][..], 1).unwrap();
+    let cases = [
+        (with_size(400), 204, ""),
+        (without_size(400), 204, ""),
+        (with_size(900), 503, "out of request memory"),
+        (without_size(900), 503, "out of request memory"),
+        (vec![0; 801], 413, "(max_request_bytes)"),
+        (with_size(4001), 413, "4000 bytes (max_decompressed_bytes)"),
+        (EMPTY_REQUEST.to_vec(), 400, "failed to decompress request body with zstd"),
+    ];
+    for (body, status, text) in cases {
+        for kind in [V1, V2] {
+            let headers = [("content-type", kind), ("content-encoding", "zstd")];
+            let (got, calls) = write("/api/v1/write", &headers, &body).await;
+            assert_eq!((got.status.as_u16(), calls.is_empty()), (status, status != 204), "{text}");
+            assert!(got.body.contains(text), "{text}: {}", got.body);
+            assert_eq!(got.headers.contains_key("retry-after"), status == 503);
+        }
+    }
+}
+
+#[tokio::test]
 async fn invalid_requests_do_not_reach_the_writer() {
     let long = vec![0; 1001];
     type Headers = [(&'static str, &'static str)];

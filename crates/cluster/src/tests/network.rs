@@ -96,6 +96,12 @@ impl Fixture {
 
     /// Starts a node, and waits until it has joined.
     async fn add_node(&mut self) {
+        let node = self.launch_node().await;
+        wait_until("the node has joined", || node.not_joined_reason().is_none()).await;
+    }
+
+    /// Starts a process with an empty disk.
+    async fn launch_node(&mut self) -> Cluster {
         let (index, network) = (self.nodes.len(), Arc::clone(&self.network));
         let pool = Pool::new(RpcConfig::default(), Arc::default())
             .with_dialer(move |host| Arc::clone(&network).dial(index, host));
@@ -121,8 +127,8 @@ impl Fixture {
         tokio::spawn(node.clone().monitor_network());
         let running = node.clone();
         tokio::spawn(async move { running.run(Shutdown::new().register(0, "cluster")).await });
-        wait_until("the node has joined", || node.not_joined_reason().is_none()).await;
-        self.nodes.push(node);
+        self.nodes.push(node.clone());
+        node
     }
 
     /// Applies `fault` to the connections from each of `sources` to each of `targets`.
@@ -206,6 +212,22 @@ fn process_joins_while_its_link_with_the_controller_is_broken() {
                 assert_eq!(fixture.nodes[3].node(), Some(4));
             });
         }
+    }
+}
+
+#[test]
+fn process_that_finds_no_running_node_does_not_blame_the_network() {
+    for fault in [Fault::Drop, Fault::Refuse] {
+        simulate(1, |world| async move {
+            let mut fixture = Fixture::start(world).await;
+            fixture.break_links(&[0, 1, 2, 3], &[0, 1, 2], fault);
+            fixture.break_links(&[0, 1, 2], &[3], fault);
+            let process = fixture.launch_node().await;
+            sleep(Duration::from_secs(60)).await;
+            let problems = process.status().await.problems;
+            assert!(problems[0].remedy.contains("varve cluster recover"), "{problems:?}");
+            assert!(problems.iter().all(|p| !p.remedy.contains("network")), "{problems:?}");
+        });
     }
 }
 

@@ -45,21 +45,30 @@ pub fn import(
             ImportSource::Server(endpoint) => {
                 let file = ResumeFile::open(&data_dir, &endpoint, &options)?;
                 let run_id = resume.insert(file).run_id.clone();
-                let (range, matchers) = (options.range, options.series_matchers.clone());
-                Source::Server(Box::new(Server::connect(*endpoint, range, matchers, run_id).await?))
+                let (range, selectors) = (options.range, options.selectors.clone());
+                Source::Server(Box::new(
+                    Server::connect(*endpoint, range, selectors, run_id).await?,
+                ))
             }
         };
         // Running queriers can use their cached catalog for this long.
         let staleness = ingesters.reachable.first().map(|_| catalog.config().max_staleness.0);
         let (name, is_reimport) = (source.to_string(), options.reimport);
+        let has_unknown_labels = source.added_labels().is_none();
         let import =
             Import::new(source, catalog, bucket_flag, ingesters, check_tenant, scratch, options);
         let import = Arc::new(import);
-        let Plan { streams, jobs, skipped, mut warnings, refusals } =
+        let Plan { streams, jobs, skipped, mut warnings, refusals, source_label_names } =
             import.plan(|tenant| limits(tenant).labels).await?;
         let blocks: usize = streams.iter().map(|stream| stream.blocks).sum();
         print(&format!("{name}: {blocks} blocks to import"))?;
         print_plan(&streams, print)?;
+        if has_unknown_labels {
+            print(
+                "series also get any external labels of the server; failed to read these labels \
+                 from /api/v1/status/config",
+            )?;
+        }
         if !refusals.is_empty() {
             return Err(MigrateError::Refused(refusals).into());
         }
@@ -79,7 +88,7 @@ pub fn import(
         })?;
         let warn = |warning: &String| print(&format!("warning: {warning}"));
         warnings.extend(retention_warnings(&jobs, limits));
-        warnings.extend(import.warnings(&jobs).await);
+        warnings.extend(import.warnings(&jobs, &source_label_names).await);
         warnings.iter().try_for_each(warn)?;
 
         let mut totals = Totals { jobs: jobs.len(), is_reimport, ..Totals::default() };

@@ -79,6 +79,7 @@ impl Totals {
                 self.counts.duplicates += counts.duplicates;
                 self.counts.samples += counts.samples;
                 self.counts.windows += counts.windows;
+                self.counts.partial_windows += counts.partial_windows;
                 self.imported += blocks;
                 amount(counts)
             }
@@ -105,7 +106,7 @@ impl Totals {
         for SkippedBlock { path, reason } in skipped.iter().chain(failed) {
             print(&format!("skipped {path}: {reason}"))?;
         }
-        let Counts { duplicates, deleted, .. } = *counts;
+        let Counts { duplicates, deleted, partial_windows, .. } = *counts;
         let unit = if self.has_windows { "samples or windows" } else { "samples" };
         if duplicates > 0 {
             print(&format!("{duplicates} {unit} repeat data that Varve or another replica has"))?;
@@ -114,6 +115,13 @@ impl Totals {
             print(&format!(
                 "{deleted} {unit} were omitted because a deletion covers them; pass \
                  --restore-deleted to import them"
+            ))?;
+        }
+        if partial_windows > 0 {
+            print(&format!(
+                "warning: {partial_windows} partly filled rollup windows cannot be completed, because \
+                 their raw samples have expired. If the windows come from an import of the other \
+                 server of an HA pair, undo the imports of both servers, and import both in one command"
             ))?;
         }
         if *already_imported > 0 && !self.is_reimport {

@@ -22,10 +22,10 @@ pub(super) struct ResumeFile {
 impl ResumeFile {
     /// Reads the file for an import from `source`, or creates it with a new ID.
     pub(super) fn open(dir: &Path, source: &Endpoint, options: &ImportOptions) -> Result<Self> {
-        let ImportOptions { tenant, destination_tenant, series_matchers, range, dry_run, .. } =
-            options;
+        let ImportOptions { tenant, destination_tenant, selectors, range, dry_run, .. } = options;
+        let selectors = Vec::from_iter(selectors.iter().map(selector)).join(" or ");
         // A token can select the data too. The end defaults to the current time.
-        let selection = (tenant, destination_tenant, selector(series_matchers), range.start);
+        let selection = (tenant, destination_tenant, selectors, range.start);
         let arguments =
             format!("{} {:?} {selection:?} {dry_run}", source.identity(), source.headers);
         let path = dir.join(format!("import-{:016x}.resume", xxh3_64(arguments.as_bytes())));

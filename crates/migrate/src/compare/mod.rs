@@ -2,9 +2,15 @@
 
 mod dashboards;
 mod difference;
+mod findings;
+mod noise;
 mod overrides;
 mod report;
+mod rule;
 mod server;
+#[cfg(test)]
+mod tests;
+mod values;
 mod variables;
 
 use std::collections::BTreeMap;
@@ -15,8 +21,9 @@ use varve_promql::parse::{Options, parse_expr};
 
 use self::dashboards::PanelQuery;
 use self::difference::Difference;
+use self::findings::{Findings, Kind};
 use self::overrides::QueryResult;
-use self::report::Report;
+use self::rule::{Rule, widen_ranges};
 use self::server::{Range, Series, Server};
 use self::variables::{Variables, refers_to};
 use crate::Endpoint;
@@ -53,8 +60,11 @@ pub struct CompareOptions {
     pub range_ms: i64,
     /// Query step, at least one second.
     pub step_ms: i64,
-    /// Maximum difference between two values, relative to the larger one. It must be less than 1.
-    pub tolerance: f64,
+    /// Maximum lasting difference between values, relative to the larger one. It must be less than 1.
+    /// The default depends on whether the values can have noise.
+    pub tolerance: Option<f64>,
+    /// Window of the downsampled data that the old server reads, or 0 for raw samples.
+    pub resolution_ms: i64,
     /// Labels that are ignored when series are matched.
     pub ignored_labels: Vec<String>,
     /// Path of the HTML report to write.
@@ -81,23 +91,27 @@ struct Comparison {
     counts: [usize; 6],
     /// Whether a query with the value has returned data, for each overridden variable in use.
     has_data: BTreeMap<String, bool>,
-    report: Report,
+    findings: Findings,
     print: PrintFn,
 }
 
-/// Runs every query on both servers, and prints each difference and a summary.
+/// Runs every query on both servers, and prints the faults by severity and a summary.
 ///
 /// # Errors
-/// Fails if a server is unreachable, any results differ, a valid query could not be compared, or no
-/// query has returned data. Each overridden variable and each sample selector must have data too.
-/// Also fails if the dashboards cannot be read or the report cannot be written.
+/// Fails if a server is unreachable, any results differ by more than noise, a valid query could not
+/// be compared, or no query has returned data. Each overridden variable and each sample selector must
+/// have data too. Also fails if the dashboards cannot be read or the report cannot be written.
 pub fn compare(
     options: CompareOptions,
     print: PrintFn,
 ) -> LocalBoxFuture<'static, Result<(), CommandError>> {
     Box::pin(async move {
+        let resolution = format!("{}s", options.resolution_ms / 1000);
+        let mut old_defaults = vec![COMPLETE_RESPONSE];
+        old_defaults
+            .extend((options.resolution_ms > 0).then_some(("max_source_resolution", &*resolution)));
         let servers = [
-            Server::new("old", &options.old, &[COMPLETE_RESPONSE], &options.old_params),
+            Server::new("old", &options.old, &old_defaults, &options.old_params),
             Server::new(
                 "new",
                 &options.new,
@@ -109,18 +123,19 @@ pub fn compare(
         if step < 1_000 {
             return Err("--step must be at least 1s".into());
         }
-        if !(0.0..1.0).contains(&options.tolerance) {
+        if options.tolerance.is_some_and(|tolerance| !(0.0..1.0).contains(&tolerance)) {
             return Err("--tolerance must be at least 0 and less than 1; for 5%, pass 0.05".into());
         }
         // Rollups give exact results only at multiples of the step.
         let end = options.end_ms.div_euclid(step) * step;
         let range = Range { start: end - options.range_ms / step * step, end, step };
-        let (counts, has_data, report) = Default::default();
+        let (counts, has_data) = Default::default();
+        let findings = Findings::new(options.report.is_some());
         let mut comparison =
-            Comparison { options, servers, range, counts, has_data, report, print };
-        comparison.check_servers().await?;
-        let incomplete = comparison.compare_dashboards().await?;
-        let empty_selectors = comparison.compare_samples().await?;
+            Comparison { options, servers, range, counts, has_data, findings, print };
+        let result = comparison.run().await;
+        comparison.findings.lines().iter().try_for_each(|line| print(line))?;
+        let (incomplete, empty_selectors) = result?;
 
         let [equal, different, empty, invalid, unresolved, failed] = comparison.counts;
         let summary = format!(
@@ -130,7 +145,7 @@ pub fn compare(
             comparison.counts.iter().sum::<usize>()
         );
         if let Some(path) = &comparison.options.report {
-            std::fs::write(path, comparison.report.html(&summary, range))
+            std::fs::write(path, report::html(&comparison.findings, &summary, range))
                 .map_err(|error| format!("failed to write {}: {error}", path.display()))?;
         }
         print(&summary)?;
@@ -168,6 +183,12 @@ fn keep_greatest(samples: &mut Vec<(f64, String)>) {
 type Response = Result<Vec<Series>, String>;
 
 impl Comparison {
+    /// Returns the results of [`Self::compare_dashboards`] and [`Self::compare_samples`].
+    async fn run(&mut self) -> Result<(usize, Vec<String>), CommandError> {
+        self.check_servers().await?;
+        Ok((self.compare_dashboards().await?, self.compare_samples().await?))
+    }
+
     /// Fails unless both servers evaluate a trivial query.
     async fn check_servers(&self) -> Result<(), CommandError> {
         for server in &self.servers {
@@ -218,16 +239,18 @@ impl Comparison {
             Ok(queries) => queries,
             Err(name) => {
                 let detail = format!("failed to resolve ${name}; pass --var {name}=VALUE");
-                self.record(Outcome::Unresolved, [&title, text, &detail], None)?;
+                self.record(Outcome::Unresolved, [&title, text], detail);
                 return Ok(Vec::new());
             }
         };
         let mut results = Vec::new();
+        let CompareOptions { tolerance, resolution_ms, .. } = self.options;
         for query in queries {
-            let [old, new] = &self.servers;
+            let ([old, new], sent) = (&self.servers, widen_ranges(&query, resolution_ms));
             let responses =
-                tokio::join!(old.query_range(&query, range), new.query_range(&query, range));
-            let outcome = self.evaluate([&title, &query], responses).await?;
+                tokio::join!(old.query_range(&sent, range), new.query_range(&sent, range));
+            let rule = Rule::new(&query, range, tolerance, resolution_ms);
+            let outcome = self.evaluate([&title, &sent], responses, rule).await?;
             let has_data = matches!(outcome, Outcome::Match | Outcome::Different);
             results.push(QueryResult { source, query, has_data });
         }
@@ -260,7 +283,8 @@ impl Comparison {
                 let [old, new] = &self.servers;
                 let (old, new) = tokio::join!(old.query(&query, to), new.query(&query, to));
                 let responses = (old.map(trim), new.map(trim));
-                let outcome = self.evaluate(["Raw samples", &query], responses).await?;
+                let rule = Rule::exact(self.options.tolerance);
+                let outcome = self.evaluate(["Raw samples", &query], responses, rule).await?;
                 is_empty &= matches!(outcome, Outcome::Empty);
             }
             empty.extend(is_empty.then_some(selector));
@@ -270,33 +294,32 @@ impl Comparison {
 
     async fn evaluate(
         &mut self,
-        [title, query]: [&str; 2],
+        texts @ [_, query]: [&str; 2],
         responses: (Response, Response),
+        rule: Rule,
     ) -> Result<Outcome, CommandError> {
-        let (outcome, detail, difference) = match responses {
+        let (outcome, detail) = match responses {
             (Ok(old), Ok(new)) => {
-                let (is_empty, CompareOptions { ignored_labels, tolerance, .. }) =
-                    (old.is_empty(), &self.options);
-                match Difference::between(old, new, ignored_labels, *tolerance) {
-                    Some(difference) => {
-                        (Outcome::Different, difference.to_string(), Some(difference))
-                    }
-                    None if is_empty || !self.reads_data(query).await => {
-                        (Outcome::Empty, "no data".to_owned(), None)
-                    }
-                    None => (Outcome::Match, String::new(), None),
+                let difference = Difference::between(old, new, &self.options.ignored_labels, rule);
+                let is_fault = difference.is_fault();
+                if is_fault || (difference.has_common_points && self.reads_data(query).await) {
+                    let outcome = if is_fault { Outcome::Different } else { Outcome::Match };
+                    self.counts[outcome as usize] += 1;
+                    self.findings.add_difference(texts, &difference);
+                    return Ok(outcome);
                 }
+                (Outcome::Empty, "no data".to_owned())
             }
             (Err(_), Err(error)) => {
                 self.check_servers().await?;
                 match parse_expr(query, &Options::all()) {
-                    Ok(_) => (Outcome::Failed, format!("failed on both servers: {error}"), None),
-                    Err(error) => (Outcome::Invalid, format!("invalid query: {error}"), None),
+                    Ok(_) => (Outcome::Failed, format!("failed on both servers: {error}")),
+                    Err(error) => (Outcome::Invalid, format!("invalid query: {error}")),
                 }
             }
-            (Err(error), Ok(_)) | (Ok(_), Err(error)) => (Outcome::Different, error, None),
+            (Err(error), Ok(_)) | (Ok(_), Err(error)) => (Outcome::Different, error),
         };
-        self.record(outcome, [title, query, &detail], difference)?;
+        self.record(outcome, texts, detail);
         Ok(outcome)
     }
 
@@ -308,20 +331,10 @@ impl Comparison {
         self.servers[1].has_series(&selectors, self.range).await
     }
 
-    fn record(
-        &mut self,
-        outcome: Outcome,
-        texts: [&str; 3],
-        difference: Option<Difference>,
-    ) -> Result<(), CommandError> {
+    /// Records a query whose results were not compared.
+    fn record(&mut self, outcome: Outcome, texts: [&str; 2], detail: String) {
         self.counts[outcome as usize] += 1;
-        if !matches!(outcome, Outcome::Match) && self.options.report.is_some() {
-            self.report.add(texts, &difference.unwrap_or_default().examples);
-        }
-        let [title, query, detail] = texts;
-        match outcome {
-            Outcome::Match | Outcome::Empty => Ok(()),
-            _ => (self.print)(&format!("{title}: {detail}\n    {query}")),
-        }
+        let kind = if matches!(outcome, Outcome::Empty) { Kind::Empty } else { Kind::NotCompared };
+        self.findings.add(kind, texts, detail);
     }
 }

@@ -1,7 +1,10 @@
 //! Writes an HTML page that overlays the old and new graph of each differing series.
 
-use super::difference::{Points, number};
+use serde_json::Value;
+
+use super::findings::Findings;
 use super::server::Range;
+use super::values::Points;
 use crate::table::utc;
 
 const WIDTH: f64 = 800.0;
@@ -12,37 +15,29 @@ const STYLE: &str = "body{font:15px system-ui;max-width:860px;margin:2em auto;pa
     path{fill:none;stroke-linecap:round;stroke-linejoin:round}\
     .old{stroke:#e69f00;color:#9a6700;stroke-width:5}.new{stroke:#0072b2;color:#0072b2;stroke-width:2}";
 
-/// The sections of a report.
-#[derive(Default)]
-pub(super) struct Report(String);
-
-impl Report {
-    /// Adds a query, the description of its outcome, and graphs of its differing series.
-    pub(super) fn add(
-        &mut self,
-        [title, query, outcome]: [&str; 3],
-        examples: &[(String, [Points; 2])],
-    ) {
-        let [title, query, outcome] = [title, query, outcome].map(escape);
-        self.0 += &format!("<h2>{title}</h2><p><code>{query}</code><p>{outcome}\n");
-        examples.iter().for_each(|(labels, points)| self.0 += &figure(labels, points));
+/// Returns the page, which needs no other files.
+pub(super) fn html(findings: &Findings, summary: &str, range: Range) -> String {
+    let mut page = format!(
+        "<!doctype html><html lang=en><meta charset=utf-8><title>Query comparison</title>\
+         <style>{STYLE}</style><h1>Query comparison</h1><p>{} to {}: {}<p>The graphs show the \
+         <b class=old>old server (thick)</b> and the <b class=new>new server (thin)</b>.\n",
+        utc(range.start),
+        utc(range.end),
+        escape(summary),
+    );
+    for section in findings.sections() {
+        page += &format!("<h2>{}: {}</h2>\n", section[0].kind.heading(), section.len());
+        for one in section {
+            let [title, query, text] =
+                [&one.title, &one.query, &one.description].map(|s| escape(s));
+            page += &format!("<h3>{title}</h3><p><code>{query}</code><p>{text}\n{}", one.figures);
+        }
     }
-
-    /// Returns the page, which needs no other files.
-    pub(super) fn html(&self, summary: &str, range: Range) -> String {
-        format!(
-            "<!doctype html><html lang=en><meta charset=utf-8><title>Query comparison</title>\
-             <style>{STYLE}</style><h1>Query comparison</h1><p>{} to {}: {}<p>The graphs show the \
-             <b class=old>old server (thick)</b> and the <b class=new>new server (thin)</b>.\n{}",
-            utc(range.start),
-            utc(range.end),
-            escape(summary),
-            self.0
-        )
-    }
+    page
 }
 
-fn figure(labels: &str, both: &[Points; 2]) -> String {
+/// Returns the HTML that overlays the old and the new graph of a series.
+pub(super) fn figure(labels: &str, both: &[Points; 2]) -> String {
     let lines = both.each_ref().map(|points| {
         Vec::from_iter(
             points.iter().filter_map(|(time, value)| Some((*time as f64, number(value)?))),
@@ -76,6 +71,12 @@ fn figure(labels: &str, both: &[Points; 2]) -> String {
         values.0,
         values.1
     )
+}
+
+/// Returns a float, or the number of observations in a histogram, if it is finite.
+fn number(value: &Value) -> Option<f64> {
+    let text = value.get("count").unwrap_or(value).as_str()?;
+    text.parse().ok().filter(|number: &f64| number.is_finite())
 }
 
 fn escape(text: &str) -> String {

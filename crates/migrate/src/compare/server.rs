@@ -18,6 +18,18 @@ pub(super) struct Range {
     pub(super) step: i64,
 }
 
+impl Range {
+    /// Returns the number of evaluation times.
+    pub(super) fn points(self) -> usize {
+        ((self.end - self.start) / self.step + 1) as usize
+    }
+
+    /// Returns the evaluation times.
+    pub(super) fn times(self) -> impl Iterator<Item = i64> {
+        (self.start..=self.end).step_by(self.step as usize)
+    }
+}
+
 /// A series in a query response. Times are in seconds.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]

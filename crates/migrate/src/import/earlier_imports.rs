@@ -1,5 +1,6 @@
-//! Finds earlier imports that have read another source tenant, or have given the same series other
-//! labels. With other labels, sums would count the series of both imports.
+//! Finds earlier imports that have read another source tenant, have given another source the same
+//! labels, or have given the same series other labels. With other labels, sums would count the series
+//! of both imports.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -7,12 +8,14 @@ use futures::TryStreamExt;
 use ulid::Ulid;
 use varve_block::BlockEntry;
 use varve_bucket::Snapshot;
-use varve_model::{DAY_MS, Labels, MatchOp, Matcher, TimeRanges};
+use varve_model::{DAY_MS, Labels, MatchOp, Matcher, TimeRange, TimeRanges};
 
 use super::job::Destination;
 use super::label_sample::LabelSample;
 use super::origins::OriginRecord;
-use super::{Import, Job};
+use super::streams::Stream;
+use super::{Import, Job, PlannedStream};
+use crate::endpoint::label_text;
 use crate::error::Result;
 use crate::ingesters::name_matcher;
 
@@ -40,6 +43,47 @@ impl Import {
                  the tenants separate, pass another --destination-tenant"
             )
         }))
+    }
+
+    /// Returns a warning for each planned label set that an earlier import has given to another source
+    /// in the same period. `streams` are the streams of the destination.
+    pub(super) async fn check_other_sources(
+        &self,
+        Destination { tenant, relabeling, origins, .. }: &Destination,
+        streams: &[Stream],
+        planned: &[PlannedStream],
+    ) -> Result<Vec<String>> {
+        let mut periods = BTreeMap::<_, Vec<&TimeRange>>::new();
+        for stream in planned.iter().filter(|stream| stream.tenant == *tenant) {
+            periods.entry(&stream.labels).or_default().extend(stream.times.as_slice());
+        }
+        let snapshot = self.catalog.refresh(tenant).await?;
+        let mut blocks = snapshot.all_blocks().await?;
+        // A derived rollup spans many weeks, so raw blocks locate an import more precisely.
+        blocks.retain(|b| !b.is_derived_rollup() || b.range.start < snapshot.raw_horizon());
+        let mut warnings = Vec::new();
+        for (labels, times) in periods {
+            // The plan of a server has one stream, and adds the server's labels to that stream.
+            let has_labels = |stream: &&Stream| {
+                streams.len() == 1 || relabeling.external_labels(&stream.blocks[0].meta) == *labels
+            };
+            let own = Vec::from_iter(streams.iter().filter(has_labels));
+            let is_own = |origin: &u64| own.iter().any(|stream| stream.origins.contains(origin));
+            let others = origins.of_other_sources(labels, is_own);
+            let times: TimeRanges = times.into_iter().copied().collect();
+            let overlapping = blocks.iter().filter(|block| times.overlaps(block.span()));
+            let mut imports = overlapping.flat_map(|block| block.provenance.imports());
+            warnings.extend(imports.find(|import| others.contains(*import)).map(|import| {
+                format!(
+                    "tenant {tenant} already has the labels {} for this period from another \
+                     source, from import {import}. Unless both sources are the same server or an HA \
+                     pair, their series are merged, and overlapping samples are dropped. To keep them \
+                     separate, pass another --external-label or --destination-tenant",
+                    label_text(labels)
+                )
+            }));
+        }
+        Ok(warnings)
     }
 
     /// Returns a refusal for each label that `jobs` drop and that earlier imports have kept. `jobs`

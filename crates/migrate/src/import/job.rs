@@ -8,7 +8,7 @@ use ulid::Ulid;
 use varve_bucket::CutKey;
 use varve_bucket::catalog::UndoRecord;
 use varve_model::rollup::Resolution;
-use varve_model::{DAY_MS, TenantId, TimeRange, TimeRanges, window_end};
+use varve_model::{DAY_MS, Matcher, TenantId, TimeRange, TimeRanges, window_end};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::deleted::PastDeletions;
@@ -140,7 +140,9 @@ fn source_hash(parts: &[Part], destination: &Destination, options: &ImportOption
         let pairs: Vec<&str> = labels().flat_map(|(name, value)| [name, value]).collect();
         hash.update(format!("{{{}}}", pairs.join("\0")).as_bytes());
     }
-    options.series_matchers.iter().for_each(|matcher| hash.update(matcher.to_string().as_bytes()));
+    let text =
+        |matchers: &Vec<Matcher>| matchers.iter().map(Matcher::to_string).collect::<String>();
+    hash.update(Vec::from_iter(options.selectors.iter().map(text)).join(" or ").as_bytes());
     hash
 }
 

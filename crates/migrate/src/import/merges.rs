@@ -11,17 +11,20 @@ use super::{ImportOptions, Plan};
 /// Words in the names of labels that distinguish different data, such as `k8s_cluster`.
 const ORIGIN_WORDS: [&str; 5] = ["cluster", "env", "environment", "region", "tenant"];
 
-/// Adds the refusals and warnings for the `streams` of one tenant to `plan`.
+/// Adds the refusals and warnings for the `streams` of one tenant to `plan`. `imported` has
+/// the streams with a block that is not skipped.
 pub(super) fn check(
     streams: &[Stream],
+    imported: &[&Stream],
     relabeling: &Relabeling,
     options: &ImportOptions,
     plan: &mut Plan,
 ) {
     let values = |name: &str| -> BTreeSet<&str> { streams.iter().map(|s| s.label(name)).collect() };
-    let list = |name: &str| {
-        Vec::from_iter(values(name).iter().map(|value| format!("{name}={value:?}"))).join(", ")
+    let join = |name: &str, values: BTreeSet<&str>| {
+        Vec::from_iter(values.iter().map(|value| format!("{name}={value:?}"))).join(", ")
     };
+    let list = |name: &str| join(name, values(name));
     for (name, value) in options.external_labels.iter().filter(|(n, _)| !relabeling.drops(n)) {
         let is_replaced = values(name).iter().any(|old| !old.is_empty() && old != value);
         if values(name).len() > 1 && (is_replaced || overlap(streams, name, relabeling)) {
@@ -49,9 +52,9 @@ pub(super) fn check(
     }
     let names: BTreeSet<&String> = streams.iter().flat_map(|stream| stream.labels.keys()).collect();
     for name in names {
-        let is_varied = values(name).iter().filter(|value| !value.is_empty()).count() > 1;
+        let is_varied = varies(&values(name));
         let (is_dropped, is_named_replica) = (relabeling.drops(name), name.contains("replica"));
-        let names_tenants = !is_named_replica && name.split('_').any(|word| word == "tenant");
+        let names_tenants = names_tenants(name);
         let has_destination = values(name).contains(streams[0].tenant.as_str());
         if is_varied && (names_tenants || has_destination) {
             let tenants = format!(
@@ -65,18 +68,29 @@ pub(super) fn check(
                 false => plan.warnings.push(tenants),
             }
         }
+        let replicas: BTreeSet<&str> = imported.iter().map(|stream| stream.label(name)).collect();
         if is_varied && is_dropped && name == "cluster" {
             plan.refuse(format!("the replica label cluster would merge {}", list(name)));
-        } else if is_varied && is_dropped && !is_named_replica {
-            plan.warnings.push(format!("{} are merged as replicas of one server", list(name)));
-        } else if is_varied && !is_dropped && is_named_replica {
+        } else if varies(&replicas) && is_dropped && !is_named_replica {
+            let replicas = join(name, replicas);
+            plan.warnings.push(format!("{replicas} are merged as replicas of one server"));
+        } else if varies(&replicas) && !is_dropped && is_named_replica {
             plan.warnings.push(format!(
                 "{} are imported as separate series. If they are replicas, sum() will count each \
                  of them. To merge them, use --replica-label {name}",
-                list(name)
+                join(name, replicas)
             ));
         }
     }
+}
+
+fn varies(values: &BTreeSet<&str>) -> bool {
+    values.iter().filter(|value| !value.is_empty()).count() > 1
+}
+
+/// Returns whether the name of a label suggests that its values are tenants.
+pub(super) fn names_tenants(label: &str) -> bool {
+    !label.contains("replica") && label.split('_').any(|word| word == "tenant")
 }
 
 fn names_origin(label: &str) -> bool {

@@ -26,6 +26,7 @@ mod label_sample;
 mod merges;
 mod options;
 mod origins;
+mod partial_windows;
 mod periods;
 mod plan;
 mod progress;
@@ -47,7 +48,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt};
 use ulid::Ulid;
 use varve_bucket::Catalog;
-use varve_model::{Error, TenantId, TimeRange};
+use varve_model::{Error, Labels, TenantId, TimeRange};
 use varve_runtime::{Clock, SystemClock, random_bytes, random_fraction, spawn_blocking};
 
 use self::deleted::PastDeletions;
@@ -95,6 +96,9 @@ pub struct Counts {
     pub duplicates: u64,
     /// Number of samples and windows that were dropped, because a deletion covers them.
     pub deleted: u64,
+    /// Number of partly filled rollup windows that lack samples of the job. The windows cannot change,
+    /// because their raw samples have expired.
+    pub partial_windows: u64,
 }
 
 /// The outcome of a job.
@@ -165,7 +169,13 @@ impl Import {
                 destinations.insert(tenant.clone(), destination);
             }
         }
-        plan.add_streams(&streams, &self.options, &destinations);
+        let added = self.source.added_labels().unwrap_or_else(Labels::empty);
+        plan.add_streams(&streams, &added, &self.options, &destinations);
+        for of_tenant in streams.chunk_by(|a, b| a.tenant == b.tenant) {
+            let destination = &destinations[&of_tenant[0].tenant];
+            let warnings = self.check_other_sources(destination, of_tenant, &plan.streams).await?;
+            plan.warnings.extend(warnings);
+        }
         for jobs in plan.jobs.chunk_by(|a, b| a.tenant == b.tenant) {
             plan.refusals.extend(self.check_earlier_imports(jobs).await?);
         }

@@ -16,8 +16,8 @@ pub struct ImportOptions {
     pub tenant_label: String,
     /// Matchers on the external labels of the blocks to import.
     pub stream_matchers: Vec<Matcher>,
-    /// Matchers on the series to import.
-    pub series_matchers: Vec<Matcher>,
+    /// A series is imported if it matches any of these selectors. An empty selector matches all series.
+    pub selectors: Vec<Vec<Matcher>>,
     /// The time range to import. Downsampled windows that overlap it are imported whole.
     pub range: TimeRange,
     /// The IDs of the blocks to omit.
@@ -52,7 +52,7 @@ impl Default for ImportOptions {
             destination_tenant: None,
             tenant_label: "tenant_id".to_owned(),
             stream_matchers: Vec::new(),
-            series_matchers: Vec::new(),
+            selectors: vec![Vec::new()],
             range: TimeRange::ALL,
             skipped_blocks: Vec::new(),
             raw_only: false,

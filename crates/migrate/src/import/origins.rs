@@ -33,7 +33,7 @@ impl OriginRecord {
     pub(super) async fn store(self, catalog: &Catalog, job: &Job) -> Result<()> {
         let tenant = job.source_tenant.as_ref().map(|name| xxh3_64(name.as_bytes()));
         let suffix = tenant.map(|hash| format!("_{hash:016x}")).unwrap_or_default();
-        for origin in job.blocks.iter().filter_map(|block| origins(block).next()) {
+        for origin in job.blocks.iter().filter_map(|block| of_block(block).next()) {
             let name = format!("{origin:016x}_{:016x}_{}{suffix}", self.labels_hash, self.import);
             let path = paths::import_origins(&job.tenant).join(&name);
             catalog.bucket().put(&path, Default::default()).await?;
@@ -68,6 +68,22 @@ impl Origins {
         others.map(|(import, _)| *import).collect()
     }
 
+    /// Returns the imports that have given `labels` only to blocks whose origin fails `is_known`.
+    pub(super) fn of_other_sources(
+        &self,
+        labels: &BTreeMap<String, String>,
+        is_known: impl Fn(&u64) -> bool,
+    ) -> BTreeSet<Ulid> {
+        let (labels_hash, mut known, mut others) = (hash(labels), BTreeSet::new(), BTreeSet::new());
+        for (origin, records) in &self.records {
+            for record in records.iter().filter(|record| record.labels_hash == labels_hash) {
+                let imports = if is_known(origin) { &mut known } else { &mut others };
+                imports.insert(record.import);
+            }
+        }
+        &others - &known
+    }
+
     /// Returns the records of the imports that have given `blocks` other labels than `labels`.
     pub(super) fn with_other_labels(
         &self,
@@ -76,7 +92,7 @@ impl Origins {
     ) -> Vec<OriginRecord> {
         let labels_hash = hash(labels);
         let records =
-            blocks.iter().flat_map(origins).filter_map(|origin| self.records.get(&origin));
+            blocks.iter().flat_map(of_block).filter_map(|origin| self.records.get(&origin));
         records.flatten().filter(|record| record.labels_hash != labels_hash).copied().collect()
     }
 }
@@ -86,7 +102,7 @@ fn hash(labels: &BTreeMap<String, String>) -> u64 {
 }
 
 /// Returns the hashes that identify the data of a block. Uploads and compactions keep them.
-fn origins(block: &SourceBlock) -> impl Iterator<Item = u64> {
+pub(super) fn of_block(block: &SourceBlock) -> impl Iterator<Item = u64> {
     sources(block).chain([&block.meta.ulid]).map(|id| xxh3_64(id.as_bytes()))
 }
 

@@ -1,10 +1,10 @@
 //! The plan of an import: its streams, its jobs, and the reasons against running it.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use varve_model::rollup::Resolution;
-use varve_model::{TenantId, TimeRanges};
+use varve_model::{Labels, TenantId, TimeRanges};
 
 use super::job::{self, Destination, Job};
 use super::periods::{self, Part};
@@ -52,32 +52,39 @@ pub struct Plan {
     pub warnings: Vec<String>,
     /// The reasons why the jobs must not run: they would merge different data or omit a period.
     pub refusals: Vec<String>,
+    /// The names of the external labels in the source, including the labels of skipped blocks.
+    pub source_label_names: BTreeSet<String>,
 }
 
 impl Plan {
     /// Plans the jobs for `streams`, which are sorted by tenant. `destinations` must contain each
-    /// tenant.
+    /// tenant. `added` has the labels that a source server adds to its series.
     pub(super) fn add_streams(
         &mut self,
         streams: &[Stream],
+        added: &Labels,
         options: &ImportOptions,
         destinations: &HashMap<TenantId, Destination>,
     ) {
         let mut groups: BTreeMap<_, Vec<Part>> = BTreeMap::new();
         for of_tenant in streams.chunk_by(|a, b| a.tenant == b.tenant) {
             let (tenant, destination) = (&of_tenant[0].tenant, &destinations[&of_tenant[0].tenant]);
-            merges::check(of_tenant, &destination.relabeling, options, self);
-            let by_source = periods::by_source(of_tenant);
+            let (by_source, mut imported) = (periods::by_source(of_tenant), Vec::new());
             for stream in of_tenant {
                 let labels = destination.relabeling.external_labels(&stream.blocks[0].meta);
                 let parts = periods::parts(stream, &by_source, options, self);
-                let planned = Resolution::ALL.map(|r| summarize(stream, &labels, r, &parts));
+                imported.extend((!parts.is_empty()).then_some(stream));
+                let mut shown = labels.clone();
+                let kept = added.iter().filter(|(name, _)| !destination.relabeling.drops(name));
+                shown.extend(kept.map(owned));
+                let planned = Resolution::ALL.map(|r| summarize(stream, added, &shown, r, &parts));
                 self.streams.extend(planned.into_iter().rev().filter(|one| one.blocks > 0));
                 for part in parts {
                     let key = (tenant.clone(), labels.clone(), part.resolution);
                     groups.entry(key).or_default().push(part);
                 }
             }
+            merges::check(of_tenant, &imported, &destination.relabeling, options, self);
         }
         for (group, ((tenant, ..), parts)) in groups.into_iter().enumerate() {
             let mut jobs = job::jobs(group, parts, &destinations[&tenant], options);
@@ -112,15 +119,20 @@ impl Plan {
     }
 }
 
+fn owned((name, value): (&str, &str)) -> (String, String) {
+    (name.to_owned(), value.to_owned())
+}
+
 fn summarize(
     stream: &Stream,
+    added: &Labels,
     labels: &BTreeMap<String, String>,
     resolution: Resolution,
     parts: &[Part],
 ) -> PlannedStream {
     let parts = || parts.iter().filter(|part| part.resolution == resolution);
     PlannedStream {
-        source_labels: stream.labels.clone(),
+        source_labels: stream.labels.clone().into_iter().chain(added.iter().map(owned)).collect(),
         tenant: stream.tenant.clone(),
         labels: labels.clone(),
         resolution,

@@ -62,12 +62,11 @@ impl Import {
             hashes: BTreeSet::new(),
             names: BTreeSet::new(),
         };
-        let matchers = self.source.unapplied(&self.options.series_matchers);
         for block in &job.blocks {
             let mut add = |series: BlockSeries| {
                 progress.add_chunks(series.chunks.len());
                 let (labels, replica) = job.relabeling.apply(&series.labels, &block.meta);
-                if !matchers.iter().all(|m| m.matches(labels.get(m.name()))) {
+                if !self.source.selects(&self.options.selectors, &labels) {
                     return Ok(());
                 }
                 let Some(labels) = job.relabeling.apply_rules(labels) else { return Ok(()) };

@@ -1,7 +1,12 @@
 //! Reads an import from a running server: Prometheus by remote read, or VictoriaMetrics by its
 //! export API.
 
-use varve_model::{DAY_MS, METRIC_NAME, MatchOp, Matcher, Series, TimeRange, WINDOW_MS};
+use std::collections::HashSet;
+use std::time::Duration;
+
+use serde_json::Value;
+use varve_federation::ExternalLabels;
+use varve_model::{DAY_MS, Labels, METRIC_NAME, MatchOp, Matcher, Series, TimeRange, WINDOW_MS};
 use varve_tsdb::block::{BlockError, BlockMeta, BlockSeries, Compaction};
 use varve_tsdb::{StartTimestamps, chunks};
 use xxhash_rust::xxh3::xxh3_64;
@@ -16,13 +21,17 @@ use crate::{Endpoint, MigrateError};
 
 /// Maximum length of the imported time range. Each period of the range is planned in memory.
 const MAX_RANGE_MS: i64 = 60 * 366 * DAY_MS;
+/// Timeout for the request for the server's configuration.
+const CONFIG_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The data to read from a running server.
 pub struct Server {
     pub(super) endpoint: Endpoint,
     range: TimeRange,
-    matchers: Vec<Matcher>,
+    selectors: Vec<Vec<Matcher>>,
     run_id: String,
+    /// The labels that the server adds to its series, or `None` if it does not report them.
+    pub(super) external_labels: Option<Labels>,
     /// The client of the export API, or `None` for a server with remote read.
     victoria: Option<VictoriaMetrics>,
 }
@@ -36,21 +45,26 @@ impl Server {
     pub async fn connect(
         endpoint: Endpoint,
         range: TimeRange,
-        matchers: Vec<Matcher>,
+        selectors: Vec<Vec<Matcher>>,
         run_id: String,
     ) -> Result<Self> {
         if range.end.saturating_sub(range.start) > MAX_RANGE_MS {
             return Err(failure(&endpoint, "--start and --end must be at most 60 years apart"));
         }
         let victoria = VictoriaMetrics::detect(&endpoint).await?;
-        Ok(Self { endpoint, range, matchers, run_id, victoria })
+        let external_labels = match victoria {
+            Some(_) => Some(Labels::empty()),
+            None => external_labels(&endpoint).await,
+        };
+        Ok(Self { endpoint, range, selectors, run_id, external_labels, victoria })
     }
 
-    /// Returns one block for each period that is read with one request.
+    /// Returns one block for each period that is read with one request. The blocks cover whole days,
+    /// so that the plan recognizes the server in earlier imports of these days.
     pub(super) fn blocks(&self) -> Vec<BlockDir> {
         // A remote read response is held in memory, and an export is streamed.
         let length = if self.victoria.is_some() { DAY_MS } else { WINDOW_MS };
-        let whole = self.range.whole(length);
+        let whole = self.range.whole(DAY_MS);
         let identity = xxh3_64(self.endpoint.identity().as_bytes());
         let block = |start: i64| {
             let (min_time, max_time) = (start + 1, start + length + 1);
@@ -69,14 +83,38 @@ impl Server {
         range: TimeRange,
         visit: &mut dyn FnMut(BlockSeries) -> Result<()>,
     ) -> Result<()> {
-        let mut visit = |series: Series| visit(encode(series)?);
+        // Selectors can overlap, and one response can have a series in several parts.
+        let mut earlier = HashSet::new();
+        for (at, matchers) in self.selectors.iter().enumerate() {
+            let mut visited = Vec::new();
+            let mut visit_new = |series: Series| {
+                if earlier.contains(&series.labels) {
+                    return Ok(());
+                }
+                if at + 1 < self.selectors.len() {
+                    visited.push(series.labels.clone());
+                }
+                visit(encode(series)?)
+            };
+            self.select(matchers, range, &mut visit_new).await?;
+            earlier.extend(visited);
+        }
+        Ok(())
+    }
+
+    async fn select(
+        &self,
+        matchers: &[Matcher],
+        range: TimeRange,
+        visit: &mut dyn FnMut(Series) -> Result<()>,
+    ) -> Result<()> {
         if let Some(victoria) = &self.victoria {
-            return victoria.export(&self.endpoint, &self.matchers, range, &mut visit).await;
+            return victoria.export(&self.endpoint, matchers, range, visit).await;
         }
         let config = self.endpoint.remote_read_config();
         // Remote read requires a matcher.
         let all = [Matcher::new(MatchOp::Regex, METRIC_NAME, ".+")?];
-        let matchers = if self.matchers.is_empty() { &all[..] } else { &self.matchers };
+        let matchers = if matchers.is_empty() { &all[..] } else { matchers };
         let failed = |error| failure(&self.endpoint, self.endpoint.read_error(&error));
         let request = varve_federation::fetch(&config, matchers, range);
         let response = tokio::time::timeout(READ_TIMEOUT, request).await;
@@ -88,6 +126,14 @@ impl Server {
     pub(super) fn warnings(&self) -> Vec<String> {
         self.victoria.iter().flat_map(VictoriaMetrics::warnings).collect()
     }
+}
+
+/// Returns the external labels in the server's configuration. A proxy may not forward the request.
+async fn external_labels(endpoint: &Endpoint) -> Option<Labels> {
+    let request = endpoint.client.get(endpoint.api("status/config")).timeout(CONFIG_TIMEOUT);
+    let response: Value = request.send().await.ok()?.json().await.ok()?;
+    let external = ExternalLabels::from_config(response["data"]["yaml"].as_str()?).ok()?;
+    Some(external.labels().clone())
 }
 
 /// Returns the error for a failed request.

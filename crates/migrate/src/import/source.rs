@@ -3,7 +3,7 @@
 use std::fmt;
 
 use tokio::runtime::Handle;
-use varve_model::{Matcher, TenantId, TimeRange};
+use varve_model::{Labels, Matcher, TenantId, TimeRange};
 use varve_tsdb::block::{BlockReader, BlockSeries};
 
 use super::find::{BlockDir, find};
@@ -44,9 +44,19 @@ impl Source {
         }
     }
 
-    /// Returns the matchers that the source does not apply itself.
-    pub(super) fn unapplied<'a>(&self, matchers: &'a [Matcher]) -> &'a [Matcher] {
-        if matches!(self, Self::Blocks(_)) { matchers } else { &[] }
+    /// Returns whether a series that [`Self::read`] has returned matches one of `selectors`. A server
+    /// applies the selectors itself.
+    pub(super) fn selects(&self, selectors: &[Vec<Matcher>], labels: &Labels) -> bool {
+        let matches = |matcher: &Matcher| matcher.matches(labels.get(matcher.name()));
+        matches!(self, Self::Server(_)) || selectors.iter().any(|all| all.iter().all(matches))
+    }
+
+    /// Returns the external labels that the source adds to its series, or `None` if they are unknown.
+    pub(crate) fn added_labels(&self) -> Option<Labels> {
+        match self {
+            Self::Blocks(_) => Some(Labels::empty()),
+            Self::Server(server) => server.external_labels.clone(),
+        }
     }
 }
 

@@ -1,13 +1,15 @@
 //! Selects the source blocks, and groups them into *streams*: the blocks of one tenant that have the
 //! same external labels.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 
 use varve_model::{TenantId, TimeRanges};
 
 use super::find::{BlockDir, MAX_SEARCHED_DIRS};
-use super::relabel::is_public;
-use super::{ImportOptions, Plan, SourceBlock};
+use super::merges::names_tenants;
+use super::relabel::{is_public, public_labels};
+use super::{ImportOptions, Plan, SourceBlock, origins};
 
 /// The tenant of the requests that Thanos Receive gets without a tenant header.
 const RECEIVE_DEFAULT_TENANT: &str = "default-tenant";
@@ -18,12 +20,14 @@ const ORG_ID_LABEL: &str = "__org_id__";
 pub(super) struct Stream {
     /// The destination tenant.
     pub(super) tenant: TenantId,
-    /// The tenant in the source, if the source has tenants.
+    /// The tenant in the source, if the source has tenants or an external label seems to name them.
     pub(super) source_tenant: Option<String>,
     /// The external labels without the tenant label, and without internal labels other than replica
     /// labels.
     pub(super) labels: BTreeMap<String, String>,
     pub(super) blocks: Vec<SourceBlock>,
+    /// The origins of all blocks of this server and its replicas, including unselected blocks.
+    pub(super) origins: Arc<HashSet<u64>>,
 }
 
 impl Stream {
@@ -43,7 +47,8 @@ pub(super) fn select(dirs: Vec<BlockDir>, options: &ImportOptions, plan: &mut Pl
     let blocks = complete_blocks(dirs, options, plan);
     let has_tenants = blocks.iter().any(|block| source_tenant(block, options).is_some());
     check_tenant_label(&blocks, options, plan);
-    let mut streams: BTreeMap<_, Vec<SourceBlock>> = BTreeMap::new();
+    let servers = origins_by_server(&blocks);
+    let mut streams: BTreeMap<_, (_, Vec<SourceBlock>)> = BTreeMap::new();
     let mut origins: BTreeMap<TenantId, BTreeSet<String>> = BTreeMap::new();
     for mut block in blocks {
         let original = source_tenant(&block, options).unwrap_or_default().to_owned();
@@ -78,6 +83,7 @@ pub(super) fn select(dirs: Vec<BlockDir>, options: &ImportOptions, plan: &mut Pl
             _ => has_tenants.then_some(name),
         };
         origins.entry(tenant.clone()).or_default().extend(origin);
+        let of_server = &servers[&server(&block)];
         if block.directory().is_none() {
             let labels = block.meta.thanos.as_mut().and_then(|thanos| thanos.labels.as_mut());
             labels.into_iter().for_each(|labels| drop(labels.remove(&options.tenant_label)));
@@ -85,7 +91,8 @@ pub(super) fn select(dirs: Vec<BlockDir>, options: &ImportOptions, plan: &mut Pl
         let labels = block.meta.external_labels();
         let labels = labels.filter(|(name, _)| is_public(name) || name.contains("replica"));
         let labels: BTreeMap<_, _> = labels.map(|(n, v)| (n.to_owned(), v.to_owned())).collect();
-        streams.entry((tenant, labels)).or_default().push(block);
+        let new = || (Arc::clone(of_server), Vec::new());
+        streams.entry((tenant, labels)).or_insert_with(new).1.push(block);
     }
     for (tenant, origins) in origins.iter().filter(|(_, origins)| origins.len() > 1) {
         plan.refuse(format!(
@@ -95,13 +102,29 @@ pub(super) fn select(dirs: Vec<BlockDir>, options: &ImportOptions, plan: &mut Pl
             Vec::from_iter(origins.iter().cloned()).join(", ")
         ));
     }
-    let stream = |((tenant, labels), blocks)| {
+    let streams = streams.into_iter().map(|((tenant, labels), (of_server, blocks))| {
         // The directory in an origin depends on the URL of the source.
         let origin = origins.get(&tenant).and_then(BTreeSet::first);
         let source_tenant = origin.and_then(|name| name.rsplit('/').next()).map(str::to_owned);
-        Stream { tenant, source_tenant, labels, blocks }
-    };
-    streams.into_iter().map(stream).collect()
+        let named = || labels.iter().find(|(name, _)| names_tenants(name)).map(|(_, v)| v.clone());
+        let source_tenant = source_tenant.or_else(named);
+        Stream { tenant, source_tenant, labels, blocks, origins: of_server }
+    });
+    streams.collect()
+}
+
+/// Returns a text that the blocks of a server share only with the blocks of its replicas.
+fn server(block: &SourceBlock) -> String {
+    let labels = public_labels(&block.meta).filter(|(name, _)| !name.contains("replica"));
+    format!("{:?} {} {:?}", block.directory(), block.label(ORG_ID_LABEL), Vec::from_iter(labels))
+}
+
+fn origins_by_server(blocks: &[SourceBlock]) -> HashMap<String, Arc<HashSet<u64>>> {
+    let mut all = HashMap::<_, HashSet<u64>>::new();
+    for block in blocks {
+        all.entry(server(block)).or_default().extend(origins::of_block(block));
+    }
+    all.into_iter().map(|(server, origins)| (server, Arc::new(origins))).collect()
 }
 
 /// Refuses the options that refer to the tenant label, but would not separate the tenants.
@@ -111,7 +134,7 @@ fn check_tenant_label(blocks: &[SourceBlock], options: &ImportOptions, plan: &mu
     if !is_present && !name.is_empty() && *name != ImportOptions::default().tenant_label {
         plan.refuse(format!("--tenant-label {name} matches no external label of the source"));
     }
-    if is_present && options.series_matchers.iter().any(|matcher| matcher.name() == name) {
+    if is_present && options.selectors.iter().flatten().any(|matcher| matcher.name() == name) {
         plan.refuse(format!("--match cannot use the tenant label {name}; use --select"));
     }
     if options.replica_labels.contains(name) {
@@ -139,6 +162,10 @@ fn complete_blocks(
             | BlockDir::Unsearched(path) => path,
         };
         let id = path.rsplit('/').next().unwrap_or_default().to_owned();
+        if let BlockDir::Complete(block) = &dir {
+            let names = block.meta.external_labels().map(|(name, _)| name.to_owned());
+            plan.source_label_names.extend(names);
+        }
         if options.skipped_blocks.contains(&id) {
             unmatched.remove(&id);
             plan.skip(path, "excluded by --skip-block");

@@ -31,8 +31,13 @@ struct SourceLabels {
 
 impl Import {
     /// Returns warnings about unreachable ingesters, series that differ from stored series only by
-    /// external labels, and replica labels that match nothing.
-    pub async fn warnings(self: &Arc<Self>, jobs: &[Job]) -> Vec<String> {
+    /// external labels, and replica labels that match nothing. `external` has the names of the
+    /// source's external labels.
+    pub async fn warnings(
+        self: &Arc<Self>,
+        jobs: &[Job],
+        external: &BTreeSet<String>,
+    ) -> Vec<String> {
         let failures = self.ingesters.failures.iter().map(|failure| {
             format!(
                 "{failure}; the import may duplicate samples that have not been shipped to the \
@@ -40,9 +45,6 @@ impl Import {
             )
         });
         let mut warnings: Vec<String> = failures.collect();
-        let blocks = jobs.iter().flat_map(|job| &job.blocks);
-        let external = blocks.flat_map(|block| block.meta.external_labels());
-        let external: BTreeSet<&str> = external.map(|(name, _)| name).collect();
         let mut unmatched: BTreeSet<&String> = self.options.replica_labels.iter().collect();
         unmatched.retain(|name| !external.contains(name.as_str()));
 
@@ -58,7 +60,7 @@ impl Import {
                 });
             warnings.extend(found);
         }
-        let external = match Vec::from_iter(external).join(", ") {
+        let external = match Vec::from_iter(external.iter().cloned()).join(", ") {
             names if names.is_empty() => "none".to_owned(),
             names => names,
         };

@@ -77,11 +77,13 @@ impl Import {
     ) -> Result<Counts> {
         let (series, mut sorted) = (read.series_set(), read.fragments.sorted()?);
         let (runtime, mut missing, mut samples) = (Handle::current(), 0, 0);
+        let mut partial_windows = 0;
         for (day, (first, last)) in read.days {
             let (stored_dir, block_dir) = (self.scratch.create_dir()?, self.scratch.create_dir()?);
             let context = TimeRange::between(first - CONTEXT_MS, last + CONTEXT_MS);
             let stored = self.stored((job, &series), context, uploads, stored_dir.path());
             let mut stored = runtime.block_on(stored)?;
+            let mut expired = runtime.block_on(self.expired_day(job, day))?;
 
             let spec = self.block_spec(job, base, TimeRange::between(first, last));
             let (mut writer, samples_before) =
@@ -93,7 +95,9 @@ impl Import {
                 let labels = fragments[0].labels.clone();
                 let new = new_samples(&stored.seek(&labels)?, fragments, context)?;
                 missing += (new.0.len() + new.1.len()) as u64;
-                let (floats, histograms) = deletions.filter(&labels, new);
+                let new = deletions.filter(&labels, new);
+                partial_windows += runtime.block_on(expired.partial_windows(&labels, &new))?;
+                let (floats, histograms) = new;
                 samples += (floats.len() + histograms.len()) as u64;
                 if !self.options.dry_run {
                     writer.push(&labels, floats, histograms, &[])?;
@@ -104,7 +108,7 @@ impl Import {
             }
         }
         let (duplicates, deleted) = (read.samples.saturating_sub(missing), missing - samples);
-        Ok(Counts { samples, windows: 0, duplicates, deleted })
+        Ok(Counts { samples, windows: 0, duplicates, deleted, partial_windows })
     }
 
     /// Uploads a complete block, and adds it to `uploads`.

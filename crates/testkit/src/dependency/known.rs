@@ -71,6 +71,9 @@ pub static CORTEX: Dependency =
 pub static VICTORIA_METRICS: Dependency =
     Dependency::new(&["victoria-metrics"], &[Probe::version("VictoriaMetrics", "~1.154")])
         .remedy(WITH_PEERS);
+/// The agent of VictoriaMetrics.
+pub static VMAGENT: Dependency =
+    Dependency::new(&["vmagent"], &[Probe::version("vmagent", "~1.154")]).remedy(WITH_PEERS);
 /// Sloth, a generator of SLO rules.
 pub static SLOTH: Dependency =
     Dependency::new(&["sloth"], &[Probe::run("Sloth", "~0.16", &["version"])]).remedy(WITH_SLOTH);

@@ -4,7 +4,7 @@ use std::iter::once;
 
 use varve_model::rollup::Resolution;
 
-use super::shape::{Shape, Summary};
+use super::shape::{Shape, Summary, is_gauge};
 use super::window::{SampleTimes, Values, Window};
 use super::{Density, DownsampledChunk};
 use crate::{Aggregates, ChunkError, Counter};
@@ -41,6 +41,8 @@ pub(super) fn windows(
     let summaries = summaries(chunk, &sums, &counter.totals)?;
     let first_value = counter.totals[0];
     let has_extremes = chunk.aggregates.min.is_some();
+    // The falling windows of a gauge have only a mean, so its other windows must show theirs too.
+    let is_gauge = has_extremes && is_gauge(&summaries);
     let rising_from = |at: usize| {
         let previous = at.checked_sub(1).map(|at| (summaries[at].min, summaries[at].max));
         summaries[at].rising_from(previous.unwrap_or((first_value, first_value)))
@@ -60,10 +62,11 @@ pub(super) fn windows(
         let times = SampleTimes::new((chunk.resolution, extent), count, (is_first, is_last));
         let is_rising = rising_from(at).is_some() || !is_first && summary.rises_from_zero();
         let last = match is_last {
+            _ if is_gauge => None,
             true => counter.last,
             false => (has_extremes && !is_rising).then(|| rising_from(at + 1)).flatten(),
         };
-        let shape = match (has_extremes, is_rising) {
+        let shape = match (has_extremes && !is_gauge, is_rising) {
             (true, true) => Some(Shape::rising(summary)),
             (true, false) => Shape::reset(summary, before, last),
             (false, _) => None,
@@ -174,6 +177,12 @@ fn kept_samples(
 
 #[cfg(test)]
 mod tests {
+    use std::f64::consts::TAU;
+
+    use proptest::collection::vec;
+    use proptest::sample::select;
+    use proptest::{prop_assert, prop_assert_eq, proptest};
+
     use super::*;
     use crate::{Chunk, Encoding, float};
 
@@ -184,6 +193,64 @@ mod tests {
         let (min_time, max_time) = (*times.first()?, *times.last()?);
         let data = float::encode(&times, &values);
         Some(Chunk { encoding: Encoding::Xor, min_time, max_time, data })
+    }
+
+    /// Downsamples one sample per minute, and returns the last kept value of each hour.
+    fn last_values(samples: &[f64]) -> Vec<f64> {
+        let (mut before, mut total) = (samples[0], samples[0]);
+        let (mut columns, mut counter) = ([(); 4].map(|()| Vec::new()), vec![(30_000, total)]);
+        for (hour, values) in (1..).zip(samples.chunks(60)) {
+            for &value in values {
+                total += if value < before { value } else { value - before };
+                before = value;
+            }
+            let fold = |f: fn(f64, f64) -> f64| values.iter().copied().reduce(f).unwrap();
+            let row = [60.0, fold(|a, b| a + b), fold(f64::min), fold(f64::max)];
+            columns.iter_mut().zip(row).for_each(|(all, value)| all.push((hour * HOUR - 1, value)));
+            counter.push((hour * HOUR - 1, total));
+        }
+        counter.push((counter[counter.len() - 1].0, before));
+        let [count, sum, min, max] = columns.map(|column| aggregate(&column));
+        let aggregates = Aggregates { count, sum, min, max, counter: aggregate(&counter) };
+        let chunk = DownsampledChunk::new(aggregates, Resolution::Hour).expect("a valid chunk");
+        let last = |window: Window| match window.values {
+            Values::Floats(FloatWindow { kept, .. }) => kept[kept.len() - 1].1,
+            Values::Histograms(_) => panic!("a histogram window"),
+        };
+        windows(&chunk, Density::Sparse).expect("valid aggregates").into_iter().map(last).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn gauge_shows_its_mean_in_rising_and_falling_hours(
+            phase in 0..1440,
+            offset in select(vec![-500.0, 0.0, 100.0, 1e9]),
+            is_integer: bool,
+        ) {
+            let value = |minute: i32| {
+                let value = offset + 100.0 * (TAU * f64::from(minute + phase) / 1440.0).sin();
+                if is_integer { value.round() } else { value }
+            };
+            let samples = Vec::from_iter((0..2880).map(value));
+            for (shown, hour) in last_values(&samples).into_iter().zip(samples.chunks(60)) {
+                let mean = hour.iter().sum::<f64>() / 60.0;
+                prop_assert!((shown - mean).abs() < 1e-3, "{shown} for {mean}");
+            }
+        }
+
+        #[test]
+        fn counter_keeps_its_values_after_a_crash_loop(
+            startup in 0.0..1000.0,
+            runs in vec((2..15, 0.0..10.0), 1..40),
+        ) {
+            let run = |(scrapes, rate): (i32, f64)| {
+                (1..=scrapes).map(move |scrape| startup + rate * f64::from(scrape))
+            };
+            let runs = [(150, 5.0)].into_iter().chain(runs).chain([(900, 5.0)]);
+            let samples = Vec::from_iter(runs.flat_map(run).take(900));
+            let shown = last_values(&samples);
+            prop_assert_eq!((shown[0], shown[13]), (samples[59], samples[839]));
+        }
     }
 
     #[test]

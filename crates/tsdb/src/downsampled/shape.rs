@@ -37,6 +37,20 @@ impl Summary {
     pub(super) fn rises_from_zero(&self) -> bool {
         (self.increase - self.max).abs() <= self.tolerance()
     }
+
+    /// Returns whether the series decreased repeatedly, to a mean below all of the `previous` window.
+    fn falls_below(&self, previous: &Self) -> bool {
+        let with_one_reset = self.max + (self.max - previous.min).max(0.0);
+        (self.mean < previous.min && previous.min <= previous.max)
+            && (self.increase < -self.tolerance()
+                || self.increase > with_one_reset + self.tolerance())
+    }
+}
+
+/// Returns whether the series falls for two windows in a row. A counter does not, even if its process
+/// restarts repeatedly, because the counter rises again after each reset.
+pub(super) fn is_gauge(windows: &[Summary]) -> bool {
+    windows.windows(3).any(|w| w[1].falls_below(&w[0]) && w[2].falls_below(&w[1]))
 }
 
 /// A piecewise linear function from the index of a sample to its value. The entries are its corners.

@@ -24,14 +24,20 @@ const CHANGE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(3600);
 /// The same interval while a hold exists, so that its end is noticed soon.
 const HELD_PUBLISH_INTERVAL: Duration = Duration::from_secs(300);
+/// Maximum interval between two reads of the published settings while compactors disagree.
+const MAX_RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Age of its published settings at which a compactor counts as new, in milliseconds. The settings
 /// of other compactors may have become invalid during such an outage, without any visible delay.
 const OUTAGE_MS: i64 = 3 * 3_600_000;
 
 impl Compactor {
     /// Keeps this compactor's retention settings in the bucket up to date.
+    ///
+    /// Compactors load a shared limits file at different times. During a disagreement, this task
+    /// therefore reads the settings of the other compactors again, at growing intervals.
     pub(crate) async fn publish_periodically(&self) {
         let mut published_at: Option<Instant> = None;
+        let (mut read_at, mut recheck_interval) = (Instant::now(), CHANGE_CHECK_INTERVAL);
         loop {
             let interval = match self.pending_change() {
                 Some(_) => HELD_PUBLISH_INTERVAL,
@@ -44,6 +50,13 @@ impl Compactor {
                     Ok(()) => published_at = Some(Instant::now()),
                     Err(error) => tracing::debug!(%error, "failed to publish retention settings"),
                 }
+                (read_at, recheck_interval) = (Instant::now(), CHANGE_CHECK_INTERVAL);
+            } else if self.disagreement().is_some() && read_at.elapsed() >= recheck_interval {
+                if let Err(error) = self.read_publications().await {
+                    tracing::debug!(%error, "failed to read retention settings");
+                }
+                read_at = Instant::now();
+                recheck_interval = (2 * recheck_interval).min(MAX_RECHECK_INTERVAL);
             }
             tokio::time::sleep(CHANGE_CHECK_INTERVAL).await;
         }

@@ -126,3 +126,24 @@ async fn skipped_delay_does_not_override_another_compactor_unless_it_has_stopped
     compactor.compact(None, false).await.unwrap();
     assert_eq!(fixture.raw_series().await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn disagreement_ends_soon_after_the_last_compactor_has_changed() {
+    for (lag_s, max_delay_s) in [(2, 5), (40, 40), (1000, 65)] {
+        let fixture = Fixture::new();
+        let start = |name, period| fixture.compactor_with(name, days(period), Config::default());
+        start("two", 30).publish().await.unwrap();
+        let first = start("one", 60);
+        let change_second = async {
+            tokio::time::sleep(Duration::from_secs(lag_s)).await;
+            assert!(first.problems()[0].summary.contains("one and two disagree"));
+            start("two", 60).publish().await.unwrap();
+            tokio::time::sleep(Duration::from_secs(max_delay_s)).await;
+            assert_eq!(first.problems(), [], "{lag_s}");
+        };
+        tokio::select! {
+            () = first.publish_periodically() => {}
+            () = change_second => {}
+        }
+    }
+}

@@ -6,6 +6,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use varve_model::{MatchOp, Matcher};
 
+use super::terms::Term;
+
+/// A querier records a selector once per period, which limits the number of bucket requests.
+pub(super) const PERIOD_MS: i64 = 3_600_000;
 /// Memory and JSON overhead of a selector or matcher in addition to its text, in bytes.
 const OVERHEAD_BYTES: usize = 96;
 
@@ -14,9 +18,9 @@ const OVERHEAD_BYTES: usize = 96;
 pub(super) struct Selector(Vec<(String, String, String)>);
 
 impl Selector {
-    pub(super) fn new<'a>(matchers: impl Iterator<Item = &'a Matcher>) -> Self {
+    pub(super) fn new(terms: &[Term<'_>]) -> Self {
         Self(
-            matchers.map(|m| (m.name().into(), m.op().as_str().into(), m.value().into())).collect(),
+            terms.iter().map(|&(name, op, value)| (name.into(), op.into(), value.into())).collect(),
         )
     }
 
@@ -43,6 +47,9 @@ pub(crate) struct SelectorLog {
     started_ms: i64,
     /// The time up to which selectors may have been dropped from the log.
     dropped_until_ms: i64,
+    /// The time of the tenant's first read since all queriers record every kind of read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) first_read_ms: Option<i64>,
     #[serde(with = "as_pairs")]
     pub(super) last_used: BTreeMap<Selector, i64>,
 }
@@ -50,7 +57,7 @@ pub(crate) struct SelectorLog {
 impl SelectorLog {
     /// Creates an empty log that is complete since `started_ms`.
     pub(super) fn new(started_ms: i64) -> Self {
-        Self { started_ms, dropped_until_ms: 0, last_used: BTreeMap::new() }
+        Self { started_ms, dropped_until_ms: 0, first_read_ms: None, last_used: BTreeMap::new() }
     }
 
     /// Returns the time since which the log has every selector.
@@ -63,13 +70,37 @@ impl SelectorLog {
         self.most_recent_first().into_iter().map(|(selector, time)| (selector.matchers(), time))
     }
 
+    /// Returns the time since which the log identifies the metrics of every read, or `None` if the
+    /// tenant has not read any metric.
+    pub(crate) fn observed_since(&self) -> Option<i64> {
+        let dropped = (self.dropped_until_ms > 0).then_some(self.dropped_until_ms);
+        let oversized = self.last_used.get(&Selector::default()).copied();
+        let unknown_until = dropped.max(oversized).map_or(0, period_end);
+        self.first_read_ms.map(|first| first.max(unknown_until))
+    }
+
+    /// Returns the matchers of the selectors that may have been used since `time_ms`. Oversized
+    /// selectors are omitted, and delay [`Self::observed_since`] instead.
+    pub(crate) fn used_since(&self, time_ms: i64) -> impl Iterator<Item = Vec<Matcher>> + Send {
+        self.last_used
+            .iter()
+            .filter(move |(selector, time)| !selector.0.is_empty() && period_end(**time) > time_ms)
+            .map(|(selector, _)| selector.matchers())
+    }
+
+    /// Adds a selector that counts as used at all times.
+    pub(crate) fn add_permanent(&mut self, terms: &[Term<'_>]) {
+        self.last_used.insert(Selector::new(terms), i64::MAX);
+    }
+
     /// Records that the selectors used up to `time_ms` may be missing.
     pub(super) fn mark_dropped(&mut self, time_ms: i64) {
         self.dropped_until_ms = self.dropped_until_ms.max(time_ms);
     }
 
     /// Adds the selectors of `other`.
-    pub(super) fn merge(&mut self, other: Self) {
+    pub(crate) fn merge(&mut self, other: Self) {
+        self.first_read_ms = self.first_read_ms.into_iter().chain(other.first_read_ms).min();
         self.started_ms = self.started_ms.min(other.started_ms);
         self.mark_dropped(other.dropped_until_ms);
         for (selector, time) in other.last_used {
@@ -96,6 +127,11 @@ impl SelectorLog {
         all.sort_by_key(|(_, time)| Reverse(*time));
         all
     }
+}
+
+/// Returns the time up to which a record at `time_ms` also represents later uses of its selector.
+fn period_end(time_ms: i64) -> i64 {
+    (time_ms.div_euclid(PERIOD_MS) + 1).saturating_mul(PERIOD_MS)
 }
 
 /// Encodes the map as an array of pairs, because JSON keys must be strings.

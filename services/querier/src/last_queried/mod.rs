@@ -6,26 +6,32 @@
 //! metrics, so that a metric in use never appears unused.
 
 mod log;
+mod pending_file;
 mod recorder;
+mod requests;
 mod store;
+mod terms;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use varve_bucket::Bucket;
-use varve_model::{Error, Matcher, TenantId};
-use varve_promql::ast::Expr;
-use varve_promql::classic::Conversion;
-use varve_promql::engine::EngineOptions;
-use varve_runtime::{Clock, ShutdownToken};
+use varve_model::{Error, ErrorKind, TenantId, format};
+use varve_runtime::{Clock, ShutdownToken, spawn_blocking};
 use varve_service::TenantRegistry;
 
 pub(crate) use log::SelectorLog;
 use recorder::Recorder;
+use terms::Term;
+pub(crate) use terms::{for_each_read, terms};
 
 /// Interval between writes of new selectors to the bucket.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(5);
+/// Minimum interval between writes of the pending selectors to the local file.
+const SAVE_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum time that the last write may delay a shutdown.
 const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -35,31 +41,42 @@ pub(crate) struct LastQueried {
     tenants: Arc<TenantRegistry>,
     clock: Arc<dyn Clock>,
     recorder: Mutex<Recorder>,
+    /// The path of the [`pending_file`].
+    file: PathBuf,
+    /// Notified when the file is outdated.
+    changed: Notify,
 }
 
 impl LastQueried {
-    pub(crate) fn new(bucket: Bucket, tenants: Arc<TenantRegistry>, clock: Arc<dyn Clock>) -> Self {
-        Self { bucket, tenants, recorder: Mutex::new(Recorder::new(clock.now_ms())), clock }
-    }
-
-    /// Records the selectors of a query, for each of `tenants`.
-    pub(crate) fn record(&self, tenants: &[TenantId], query: &Expr, options: &EngineOptions) {
-        for selector in query.selectors() {
-            let conversion = Conversion::of(options, &selector.matchers);
-            for matchers in
-                conversion.iter().map(Conversion::native_matchers).chain([&*selector.matchers])
-            {
-                tenants.iter().for_each(|tenant| self.record_selector(tenant, matchers));
-            }
-        }
+    /// Creates the record, and reads the selectors that the previous process has left in `file`.
+    pub(crate) fn new(
+        (bucket, file): (Bucket, PathBuf),
+        tenants: Arc<TenantRegistry>,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
+        let saved = pending_file::read(&file).inspect_err(|error| {
+            let path = file.display();
+            tracing::warn!(%path, %error, "failed to read queried selectors, some reads are unknown");
+        });
+        let recorder = Mutex::new(Recorder::new(clock.now_ms(), saved.ok()));
+        Self { bucket, tenants, clock, recorder, file, changed: Notify::new() }
     }
 
     /// Records that `tenant` has used a selector, if the tenant exists. Other queriers see the record
     /// after the next flush.
-    pub(crate) fn record_selector(&self, tenant: &TenantId, matchers: &[Matcher]) {
-        if self.tenants.exists(tenant) {
-            self.recorder.lock().record(tenant, matchers, self.clock.now_ms());
+    fn record(&self, tenant: &TenantId, terms: &[Term<'_>]) {
+        let is_complete = format::active() >= format::COMPLETE_QUERY_RECORD;
+        if self.tenants.exists(tenant)
+            && self.recorder.lock().record(tenant, terms, self.clock.now_ms(), is_complete)
+        {
+            self.changed.notify_one();
         }
+    }
+
+    /// Encodes the tenant's selectors that this querier has not written to the bucket yet.
+    pub(crate) fn encode_pending(&self, tenant: &TenantId) -> Result<Vec<u8>, Error> {
+        let log = self.recorder.lock().pending(tenant);
+        serde_json::to_vec(&log).map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))
     }
 
     /// Returns the tenant's selectors from all queriers.
@@ -73,19 +90,42 @@ impl LastQueried {
         Ok(log)
     }
 
-    /// Writes new selectors to the bucket periodically, and once more at shutdown.
+    /// Writes new selectors to the local file at once, and to the bucket periodically and at shutdown.
     pub(crate) async fn run(&self, token: ShutdownToken) {
-        let periodically = async {
+        let flush = async {
+            let periodically = async {
+                loop {
+                    tokio::time::sleep(FLUSH_INTERVAL).await;
+                    self.flush().await;
+                }
+            };
+            tokio::select! {
+                () = periodically => {}
+                () = token.cancelled() => {}
+            }
+            let _ = tokio::time::timeout(SHUTDOWN_FLUSH_TIMEOUT, self.flush()).await;
+        };
+        let save = async {
             loop {
-                tokio::time::sleep(FLUSH_INTERVAL).await;
-                self.flush().await;
+                self.changed.notified().await;
+                self.save().await;
+                tokio::time::sleep(SAVE_INTERVAL).await;
             }
         };
         tokio::select! {
-            () = periodically => {}
-            () = token.cancelled() => {}
+            () = flush => {}
+            () = save => {}
         }
-        let _ = tokio::time::timeout(SHUTDOWN_FLUSH_TIMEOUT, self.flush()).await;
+        let _ = tokio::time::timeout(SHUTDOWN_FLUSH_TIMEOUT, self.save()).await;
+    }
+
+    /// Writes the pending selectors to the local file.
+    async fn save(&self) {
+        let (path, logs) = (self.file.clone(), self.recorder.lock().all_pending());
+        // Other checks report a full or failing disk to the operator.
+        if let Ok(Err(error)) = spawn_blocking(move || pending_file::write(&path, &logs)).await {
+            tracing::debug!(%error, "failed to save queried selectors in the data directory");
+        }
     }
 
     /// Writes the pending selectors of all tenants. Selectors stay pending until they are durable.
@@ -94,11 +134,14 @@ impl LastQueried {
         for tenant in tenants {
             let log = self.recorder.lock().pending(&tenant);
             // The bucket's own health check reports an outage to the operator.
-            if let Err(error) = store::append(&self.bucket, &tenant, &log).await {
+            if !self.tenants.deleted.is_purged(&tenant)
+                && let Err(error) = store::append(&self.bucket, &tenant, &log).await
+            {
                 tracing::debug!(%tenant, %error, "failed to store queried selectors, retrying");
                 continue;
             }
             self.recorder.lock().mark_stored(&tenant, &log);
+            self.changed.notify_one();
             if let Err(error) = store::compact(&self.bucket, &tenant).await {
                 tracing::debug!(%tenant, %error, "failed to merge stored selectors, retrying later");
             }

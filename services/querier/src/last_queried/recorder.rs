@@ -1,14 +1,14 @@
 //! Collects the selectors of this querier until they are written to the bucket.
 
 use std::collections::{HashMap, HashSet};
-use std::hash::{BuildHasher, Hash, Hasher, RandomState};
+use std::hash::{BuildHasher, RandomState};
 
-use varve_model::{METRIC_NAME, Matcher, TenantId};
+use varve_model::TenantId;
 
-use super::log::{Selector, SelectorLog};
+use super::log::{PERIOD_MS, Selector, SelectorLog};
+use super::pending_file::PendingLogs;
+use super::terms::Term;
 
-/// A selector is recorded once per period, which limits the number of bucket requests.
-const PERIOD_MS: i64 = 3_600_000;
 /// Maximum number of remembered hashes. Forgetting a hash only causes another write.
 const MAX_RECORDED: usize = 1 << 17;
 /// Maximum size of the pending selectors of all tenants, in bytes.
@@ -30,42 +30,58 @@ pub(super) struct Recorder {
 }
 
 impl Recorder {
-    pub(super) fn new(now_ms: i64) -> Self {
-        Self {
-            empty: SelectorLog::new(now_ms),
-            hasher: RandomState::new(),
-            recorded: HashSet::new(),
-            pending: HashMap::new(),
-            pending_bytes: 0,
+    /// Creates a recorder with the `saved` selectors of the previous process. `None` means that these
+    /// selectors are lost.
+    pub(super) fn new(now_ms: i64, saved: Option<PendingLogs>) -> Self {
+        let mut empty = SelectorLog::new(now_ms);
+        if saved.is_none() {
+            empty.mark_dropped(now_ms);
         }
+        let saved = saved.into_iter().flatten();
+        let pending: HashMap<_, _> =
+            saved.filter_map(|(name, log)| Some((TenantId::new(&name).ok()?, log))).collect();
+        let selectors = pending.values().flat_map(|log| log.last_used.keys());
+        let pending_bytes = selectors.map(Selector::size).sum();
+        Self { empty, hasher: RandomState::new(), recorded: HashSet::new(), pending, pending_bytes }
     }
 
-    /// Records a selector. If it has matchers on the metric name, only these matchers are kept. A
-    /// selector that exceeds a size limit is recorded as matching all metrics.
-    pub(super) fn record(&mut self, tenant: &TenantId, matchers: &[Matcher], now_ms: i64) {
-        let has_name = matchers.iter().any(|m| m.name() == METRIC_NAME);
-        let kept = matchers.iter().filter(|m| !has_name || m.name() == METRIC_NAME);
-        let mut hasher = self.hasher.build_hasher();
-        (now_ms.div_euclid(PERIOD_MS), tenant.as_str()).hash(&mut hasher);
-        kept.clone().for_each(|matcher| matcher.hash(&mut hasher));
+    /// Records a selector, and returns whether the pending selectors have changed. A selector that
+    /// exceeds a size limit is recorded as matching all metrics. `is_complete` is whether all
+    /// queriers record every kind of read.
+    pub(super) fn record(
+        &mut self,
+        tenant: &TenantId,
+        terms: &[Term<'_>],
+        now_ms: i64,
+        is_complete: bool,
+    ) -> bool {
+        let key = (now_ms.div_euclid(PERIOD_MS), is_complete, tenant.as_str(), terms);
         if self.recorded.len() >= MAX_RECORDED {
             self.recorded.clear();
         }
-        if !self.recorded.insert(hasher.finish()) {
-            return;
+        if !self.recorded.insert(self.hasher.hash_one(key)) {
+            return false;
         }
         if self.pending.len() >= MAX_PENDING_TENANTS && !self.pending.contains_key(tenant) {
-            return self.empty.mark_dropped(now_ms);
+            self.empty.mark_dropped(now_ms);
+            return false;
         }
         let max_bytes =
             MAX_SELECTOR_BYTES.min(MAX_PENDING_BYTES.saturating_sub(self.pending_bytes));
-        let selector = Some(Selector::new(kept)).filter(|s| s.size() <= max_bytes);
+        let selector = Some(Selector::new(terms)).filter(|s| s.size() <= max_bytes);
         let selector = selector.unwrap_or_default();
         let size = selector.size();
         let log = self.pending.entry(tenant.clone()).or_insert_with(|| self.empty.clone());
+        log.first_read_ms = log.first_read_ms.or(is_complete.then_some(now_ms));
         if log.last_used.insert(selector, now_ms).is_none() {
             self.pending_bytes += size;
         }
+        true
+    }
+
+    /// Returns a copy of the pending selectors of all tenants.
+    pub(super) fn all_pending(&self) -> PendingLogs {
+        self.pending.iter().map(|(tenant, log)| (tenant.to_string(), log.clone())).collect()
     }
 
     /// Returns the tenants that have pending selectors.

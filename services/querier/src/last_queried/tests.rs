@@ -3,7 +3,10 @@
 use prometheus::Registry;
 use tempfile::TempDir;
 use varve_bucket::{BucketConfig, paths};
-use varve_model::{METRIC_NAME, MatchOp};
+use varve_model::{METRIC_NAME, Matcher};
+use varve_promql::engine::EngineOptions;
+use varve_promql::parse::{Options, parse_expr};
+use varve_promql::source::SourceLabel;
 use varve_runtime::ManualClock;
 
 use super::*;
@@ -11,7 +14,7 @@ use super::*;
 struct Fixture {
     bucket: Bucket,
     clock: Arc<ManualClock>,
-    _dir: TempDir,
+    dir: TempDir,
 }
 
 impl Fixture {
@@ -19,11 +22,12 @@ impl Fixture {
         let dir = TempDir::new().unwrap();
         let url = format!("file://{}", dir.path().display());
         let bucket = Bucket::open(&url, &BucketConfig::default(), &Registry::new()).unwrap();
-        Self { bucket, clock: Arc::new(ManualClock::new(1_000)), _dir: dir }
+        Self { bucket, clock: Arc::new(ManualClock::new(1_000)), dir }
     }
 
     fn querier(&self) -> LastQueried {
-        LastQueried::new(self.bucket.clone(), Arc::default(), self.clock.clone())
+        let store = (self.bucket.clone(), self.dir.path().join("pending"));
+        LastQueried::new(store, Arc::default(), self.clock.clone())
     }
 
     async fn object_count(&self) -> usize {
@@ -37,7 +41,7 @@ impl Fixture {
 }
 
 async fn query(querier: &LastQueried, metric: &str) {
-    querier.record_selector(&TenantId::anonymous(), &[Matcher::equal(METRIC_NAME, metric)]);
+    querier.record(&TenantId::anonymous(), &[(METRIC_NAME, "=", metric)]);
     querier.flush().await;
 }
 
@@ -77,8 +81,7 @@ async fn oversized_selector_counts_for_all_metrics() {
     let fixture = Fixture::new();
     let querier = fixture.querier();
     let names: Vec<_> = (0..2_000).map(|index| format!("metric_{index}")).collect();
-    let matcher = Matcher::new(MatchOp::Regex, METRIC_NAME, &names.join("|")).unwrap();
-    querier.record_selector(&TenantId::anonymous(), &[matcher]);
+    querier.record(&TenantId::anonymous(), &[(METRIC_NAME, "=~", &names.join("|"))]);
     querier.flush().await;
     assert_eq!(fixture.log().await.selectors().collect::<Vec<_>>(), [(Vec::new(), 1_000)]);
 }
@@ -100,4 +103,71 @@ async fn dropped_or_damaged_records_shorten_the_complete_period() {
     let modified_ms = fixture.bucket.head(&damaged).await.unwrap().modified_ms;
     let log = fixture.log().await;
     assert_eq!((log.selectors().count(), log.complete_since()), (3, modified_ms));
+}
+
+#[tokio::test]
+async fn pending_selectors_survive_a_crash() {
+    let fixture = Fixture::new();
+    let querier = fixture.querier();
+    querier.record(&TenantId::anonymous(), &[(METRIC_NAME, "=", "a")]);
+    querier.save().await;
+    drop(querier);
+
+    let restarted = fixture.querier();
+    restarted.flush().await;
+    restarted.save().await;
+    assert!(!restarted.file.exists());
+    let selectors: Vec<_> = fixture.log().await.selectors().collect();
+    assert_eq!(selectors, [(vec![Matcher::equal(METRIC_NAME, "a")], 1_000)]);
+}
+
+#[test]
+fn observed_period_excludes_every_time_with_unknown_reads() {
+    const HOUR: i64 = 3_600_000;
+    let (tenant, name) = (TenantId::anonymous(), |name| [(METRIC_NAME, "=", name)]);
+    let mut recorder = Recorder::new(0, Some(Vec::new()));
+    recorder.record(&tenant, &name("a"), 10, false);
+    assert_eq!(recorder.pending(&tenant).observed_since(), None, "an older release may be running");
+    recorder.record(&tenant, &name("a"), 20, true);
+    recorder.record(&tenant, &name("b"), HOUR + 10, true);
+    let mut log = recorder.pending(&tenant);
+    let old = r#"{"started_ms":5,"dropped_until_ms":0,"last_used":[]}"#;
+    log.merge(serde_json::from_str(old).unwrap());
+    assert_eq!(log.observed_since(), Some(20));
+    // A record also represents the later uses in its hour.
+    assert_eq!([HOUR - 1, HOUR, 2 * HOUR].map(|time| log.used_since(time).count()), [2, 1, 0]);
+
+    log.truncate(250);
+    assert_eq!(log.observed_since(), Some(HOUR));
+    let oversized = "x".repeat(20_000);
+    recorder.record(&tenant, &[("job", "=", &oversized)], 2 * HOUR, true);
+    assert_eq!(recorder.pending(&tenant).observed_since(), Some(3 * HOUR));
+
+    let mut without_saved = Recorder::new(10, None);
+    without_saved.record(&tenant, &name("a"), 20, true);
+    assert_eq!(without_saved.pending(&tenant).observed_since(), Some(HOUR));
+}
+
+#[test]
+fn selectors_are_reduced_to_matchers_on_stored_labels() {
+    let added = [SourceLabel::new("region", "eu")];
+    for (query, expected) in [
+        (r#"a{job="x"}"#, "__name__=a"),
+        (r#"{__name__=~".+",job="x"}"#, "job=x"),
+        (r#"{__name__!="a",job="x"}"#, "__name__!=a,job=x"),
+        (r#"{job=~".+"}"#, "job=~.+"),
+        (r#"{region="eu",__tenant_id__="t",job="x"}"#, "job=x"),
+        (r#"{original_region="x"}"#, "region=x"),
+        ("info(a)", "__name__=a __name__=target_info"),
+        (r#"{__name__=~".+"} or {__name__!="",job=~".*"} or {region="eu"}"#, ""),
+    ] {
+        let (expr, mut reads) = (parse_expr(query, &Options::all()).unwrap(), Vec::new());
+        for_each_read(&expr, &EngineOptions::default(), |matchers| {
+            reads.extend(terms(matchers, &added).map(|terms| {
+                let texts = terms.iter().map(|(name, op, value)| format!("{name}{op}{value}"));
+                texts.collect::<Vec<_>>().join(",")
+            }));
+        });
+        assert_eq!(reads.join(" "), expected, "{query}");
+    }
 }

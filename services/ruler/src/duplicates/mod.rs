@@ -191,9 +191,8 @@ fn problem(tenant: &TenantId, metric: &str, example: &str) -> ClusterProblem {
             "metric {metric:?} of tenant {tenant} is recorded by both a sender and a rule"
         ),
         impact: format!("queries count the metric twice; the sender writes {example}"),
-        remedy: "remove the rule from Varve, or stop sending the metric; see the runbook for \
-                 VarveMetricRecordedTwice"
-            .to_owned(),
+        remedy: "remove the rule from Varve, or stop sending the metric".to_owned(),
+        runbook: "VarveMetricRecordedTwice".to_owned(),
         group: "metrics are recorded twice".to_owned(),
         ..Default::default()
     }

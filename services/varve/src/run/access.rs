@@ -78,9 +78,8 @@ pub(super) fn denial_problem(DeniedWrites { user, is_forbidden }: DeniedWrites) 
             "writes of {client} were denied in the last five minutes, because they {cause}"
         ),
         impact: "Prometheus does not retry these requests, so their samples are lost".to_owned(),
-        remedy: format!(
-            "{remedy}; the audit log has the client's address; see the runbook for VarveWritesDenied"
-        ),
+        remedy: format!("{remedy}; the audit log has the client's address"),
+        runbook: "VarveWritesDenied".to_owned(),
         group: if is_notice { "" } else { "users have denied writes" }.to_owned(),
         is_notice,
         ..ClusterProblem::default()

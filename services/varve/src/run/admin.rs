@@ -20,7 +20,10 @@ use varve_distributor::{Distributor, Overrides};
 use varve_ingester::Ingester;
 use varve_model::{Deletion, Error, ErrorKind, Matcher, TenantId, TimeRange};
 use varve_runtime::{Opaque, Shutdown};
-use varve_service::{Admin, CompactionReport, DeletionReceipt, MemoryUsage, Settings};
+use varve_service::{
+    Admin, CompactionReport, DeletionReceipt, MemoryUsage, QueryResponse, Settings, UnusedMetrics,
+    UnusedMetricsQuery,
+};
 use varve_telemetry::{ExportStatus, cpu_profile};
 use varve_wire::v1::{
     ClusterProblem, ClusterResources, ClusterStatus, QueryActivity, Sender, SenderGaps,
@@ -221,6 +224,17 @@ impl Admin for ProcessAdmin {
         self.past_deletions.get(self.catalog()?, tenant).await
     }
 
+    async fn unused_metrics(
+        &self,
+        tenant: TenantId,
+        query: UnusedMetricsQuery,
+    ) -> Result<QueryResponse<UnusedMetrics>, Error> {
+        let missing = || Error::new(ErrorKind::Unavailable, "this process has no running querier");
+        let querier = self.querier.get().ok_or_else(missing)?;
+        let uses = diagnostics::metric_uses(self.cluster()?, &tenant).await;
+        Box::pin(querier.unused_metrics(tenant, query, uses)).await
+    }
+
     async fn sender_gaps(&self, sender: Sender) -> Result<SenderGaps, Error> {
         let rulers =
             self.cluster.get().and_then(|cluster| cluster.majority_view(Role::Ruler.name()));
@@ -240,12 +254,14 @@ impl ProcessAdmin {
             remedy: "restart the process; if its data directory is empty, it replaces the old node"
                 .to_owned(),
             group: "processes are shutting down".to_owned(),
+            runbook: "VarveDown".to_owned(),
             ..Default::default()
         });
         let bucket = self.bucket_problem().map(|problem| ClusterProblem {
             summary: problem.summary,
             impact: problem.impact.to_owned(),
             remedy: format!("{}; last error: {}", problem.remedy, problem.error),
+            runbook: "VarveBucketUnavailable".to_owned(),
             ..Default::default()
         });
         let rule_problems = self.ruler.get().map(RulerServices::problems).unwrap_or_default();
@@ -265,12 +281,13 @@ impl ProcessAdmin {
         let compactor = self.compactor.get().into_iter().flat_map(|compactor| compactor.problems());
         let damage = self.catalog.get().into_iter().flat_map(|catalog| damage_problems(catalog));
         let compactor =
-            damage.chain(compactor).map(|Problem { group, summary, impact, remedy }| {
+            damage.chain(compactor).map(|Problem { group, summary, impact, remedy, runbook }| {
                 ClusterProblem {
                     summary,
                     impact: impact.to_owned(),
                     remedy,
                     group: group.to_owned(),
+                    runbook: runbook.to_owned(),
                     ..Default::default()
                 }
             });

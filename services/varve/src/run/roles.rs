@@ -222,9 +222,9 @@ fn start_querier(
         varve_runtime::spawn(async move { federation.monitor().await });
     }
     let reads = (reader, federation);
-    let bucket = shared.catalog.bucket().clone();
+    let store = (shared.catalog.bucket().clone(), shared.config.data_dir.join("pending-selectors"));
     let (tenants, registry) = (Arc::clone(&shared.tenants), &shared.registry);
-    let querier = varve_querier::start(config, limits, tenants, reads, bucket, clock, registry)?;
+    let querier = varve_querier::start(config, limits, tenants, reads, store, clock, registry)?;
     let tenants = Arc::clone(&shared.tenants);
     querier.set_cost_observer(move |tenant, cost| {
         tenants.usage.record_query(tenant, cost.cpu, cost.bytes);

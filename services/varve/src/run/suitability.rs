@@ -42,8 +42,9 @@ pub(super) fn problem(bucket: &Bucket) -> Option<ClusterProblem> {
                  suspended; writes continue while local disks have space"
             .to_owned(),
         remedy: "undo the last change to the object store, such as enabling versioning or adding \
-                 a pool; see the runbook for VarveBucketUnsuitable"
+                 a pool"
             .to_owned(),
+        runbook: "VarveBucketUnsuitable".to_owned(),
         ..Default::default()
     })
 }

@@ -61,6 +61,7 @@ fn problem(node: &str, TaskStatus { task, age, failure, .. }: TaskStatus) -> Clu
                     .to_owned(),
                 remedy: "fix the file, and verify it with `varve config check`".to_owned(),
                 group: "changed files cannot be loaded".to_owned(),
+                runbook: "VarveBackgroundTaskStalled".to_owned(),
                 ..Default::default()
             };
         }
@@ -70,10 +71,10 @@ fn problem(node: &str, TaskStatus { task, age, failure, .. }: TaskStatus) -> Clu
     let minutes = age.as_secs() / 60;
     ClusterProblem {
         summary: format!("the {task} task of {node} has not completed a round for {minutes} min"),
-        impact: "the task's work is delayed; see the runbook for VarveBackgroundTaskStalled"
-            .to_owned(),
+        impact: "the task's work is delayed".to_owned(),
         remedy,
         group: "background tasks are stalled".to_owned(),
+        runbook: "VarveBackgroundTaskStalled".to_owned(),
         ..Default::default()
     }
 }

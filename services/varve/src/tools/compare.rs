@@ -47,20 +47,28 @@ pub(crate) struct CompareFlags {
     /// Query resolution step.
     #[arg(long, default_value = "1m")]
     step: HumanDuration,
-    /// Maximum difference between two values, as a fraction of the larger one: 0.05 is 5%. Values
-    /// can differ because the servers of an HA pair scrape at different times.
-    #[arg(long, default_value_t = 0.001)]
-    tolerance: f64,
+    /// Maximum lasting difference between values, as a fraction of the larger one. Noise between the
+    /// servers of an HA pair does not count [default: 0.03, or 0.001 for constant counts, raw samples
+    /// and ranges of less than 40 steps or 30 minutes].
+    #[arg(long)]
+    tolerance: Option<f64>,
+    /// Resolution of the downsampled Thanos data to compare. Shorter ranges in queries are extended
+    /// to five windows on both servers.
+    #[arg(long, value_name = "5m|1h")]
+    resolution: Option<HumanDuration>,
     /// Label to ignore because only one server has it, such as replica. Can be repeated.
     #[arg(long = "ignore-label", value_name = "LABEL")]
     ignored_labels: Vec<String>,
+    /// Bearer token for the new server.
+    #[arg(long, env = "VARVE_TOKEN", hide_env_values = true)]
+    token: Option<String>,
     /// Header to send to the old server, such as 'Authorization: Bearer …'. Can be repeated.
     #[arg(long = "old-header")]
     old_headers: Vec<String>,
     /// Header to send to the new server, such as 'X-Scope-OrgID: team-a'. Can be repeated.
     #[arg(long = "new-header")]
     new_headers: Vec<String>,
-    /// Query parameter for the old server, such as max_source_resolution=1h. Can be repeated.
+    /// Query parameter for the old server, such as dedup=false. Can be repeated.
     #[arg(long = "old-param", value_name = "NAME=VALUE", value_parser = parse_pair)]
     old_params: Vec<(String, String)>,
     /// Query parameter for the new server. Can be repeated. With local_history=false, Varve also
@@ -68,10 +76,10 @@ pub(crate) struct CompareFlags {
     #[arg(long = "new-param", value_name = "NAME=VALUE", value_parser = parse_pair)]
     new_params: Vec<(String, String)>,
     /// PEM file with additional CA certificates for both servers.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", env = "VARVE_CA_FILE")]
     ca_file: Option<PathBuf>,
     /// PEM file with the client certificate and key for both servers.
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", env = "VARVE_IDENTITY_FILE")]
     identity_file: Option<PathBuf>,
 }
 
@@ -95,9 +103,16 @@ pub(super) async fn run(flags: CompareFlags) -> Result<(), Failure> {
             return Err(format!("--var {name} is repeated; run one comparison per value").into());
         }
     }
+    let resolution_ms = flags.resolution.map_or(0, |resolution| resolution.as_ms());
+    if ![0, 300_000, 3_600_000].contains(&resolution_ms) {
+        return Err("--resolution must be 5m or 1h".into());
+    }
+    // A later header replaces an earlier one with the same name.
+    let token = flags.token.map(|token| format!("Authorization: Bearer {token}"));
+    let new_headers = Vec::from_iter(token.into_iter().chain(flags.new_headers));
     let options = CompareOptions {
         old: endpoint(&flags.old, &flags.old_headers)?,
-        new: endpoint(&flags.new, &flags.new_headers)?,
+        new: endpoint(&flags.new, &new_headers)?,
         old_params: flags.old_params,
         new_params: flags.new_params,
         dashboards: flags.dashboards,
@@ -108,6 +123,7 @@ pub(super) async fn run(flags: CompareFlags) -> Result<(), Failure> {
         range_ms: flags.range.as_ms(),
         step_ms: flags.step.as_ms(),
         tolerance: flags.tolerance,
+        resolution_ms,
         ignored_labels: flags.ignored_labels,
     };
     compare(options, print).await

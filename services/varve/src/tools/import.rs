@@ -50,9 +50,10 @@ pub(crate) struct ImportFlags {
     /// [default: all blocks].
     #[arg(long, value_name = "SELECTOR")]
     select: Option<String>,
-    /// Selector of the series to import, such as '{namespace="shop"}' [default: all series].
-    #[arg(long = "match")]
-    selector: Option<String>,
+    /// Selector of the series to import, such as '{namespace="shop"}'. Repeat the flag to import
+    /// the series that match any selector [default: all series].
+    #[arg(long = "match", value_name = "SELECTOR")]
+    selectors: Vec<String>,
     /// ID of a block to omit. Can be repeated.
     #[arg(long, value_name = "ULID")]
     skip_block: Vec<String>,
@@ -174,16 +175,16 @@ impl ImportFlags {
         }
         let default_end = if is_server { SystemClock.now_ms() } else { i64::MAX };
         let range = parse_range(self.start.as_deref(), self.end.as_deref(), default_end)?;
-        let matchers = |flag, text: &Option<String>| {
-            text.as_ref().map_or(Ok(Vec::new()), |text| parse_selector(flag, text))
-        };
+        let select = self.select.as_ref().map(|text| parse_selector("--select", text));
+        let selectors = self.selectors.iter().map(|text| parse_selector("--match", text));
+        let selectors: Vec<_> = selectors.collect::<Result<_, _>>()?;
         let tenant = |name: &Option<String>| name.as_deref().map(TenantId::new).transpose();
         Ok(ImportOptions {
             tenant: tenant(&self.tenant)?,
             destination_tenant: tenant(&self.destination_tenant)?,
             tenant_label: self.tenant_label.clone(),
-            stream_matchers: matchers("--select", &self.select)?,
-            series_matchers: matchers("--match", &self.selector)?,
+            stream_matchers: select.transpose()?.unwrap_or_default(),
+            selectors: if selectors.is_empty() { vec![Vec::new()] } else { selectors },
             range,
             skipped_blocks: self.skip_block.clone(),
             raw_only: self.raw_only,

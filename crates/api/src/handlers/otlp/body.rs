@@ -10,13 +10,11 @@ use varve_service::Admission;
 
 use super::response::ExportError;
 use crate::request::body::read_decompressed;
+use crate::request::zstd_body;
 use crate::response::envelope::ApiError;
 
 /// Maximum size of a decoded message, as a multiple of `max_decompressed_bytes`.
 const DECODED_FACTOR: usize = 4;
-/// Base-2 logarithm of the maximum zstd window size. The zstd format recommends that every decoder
-/// support this size.
-const ZSTD_WINDOW_LOG: u32 = 23;
 
 /// The encoding, compression and framing of a request body.
 pub(super) struct BodyFormat<'a> {
@@ -47,11 +45,7 @@ pub(super) fn read(
     let message = match compression {
         "" | "identity" => Cow::Borrowed(message),
         "gzip" => Cow::Owned(decompress(MultiGzDecoder::new(message), admission, memory)?),
-        "zstd" => {
-            let mut reader = zstd::Decoder::with_buffer(message).map_err(decompression_error)?;
-            reader.window_log_max(ZSTD_WINDOW_LOG).map_err(decompression_error)?;
-            Cow::Owned(decompress(reader, admission, memory)?)
-        }
+        "zstd" => Cow::Owned(zstd_body::decompress(message, admission.max_decompressed, memory)?),
         other => {
             let text = format!("content encoding {other:?} is not supported, use gzip or zstd");
             return Err(ApiError::unsupported(text).into());

@@ -29,7 +29,7 @@ pub(crate) use features::features;
 pub(crate) use flags::flags;
 pub(crate) use self_metrics::self_metrics;
 pub(crate) use tsdb::tsdb;
-pub(crate) use usage::usage;
+pub(crate) use usage::{unused_metrics, usage};
 
 /// The Prometheus version whose PromQL and API Varve implements. Clients use it to detect features.
 const PROMETHEUS_VERSION: &str = "3.17.0";

@@ -1,9 +1,10 @@
-//! Handler of `/status/usage`, which reports storage usage in a time range by label value.
+//! Handlers of `/status/usage`, which reports storage usage in a time range by label value, and of
+//! `/status/unused_metrics`, which reports the usage of the metrics that are not read.
 
 use axum::response::Response;
 use serde_json::{Value, json};
-use varve_model::{METRIC_NAME, TimeRange};
-use varve_service::{StorageUsage, UsageQuery, ValueUsage};
+use varve_model::{DAY_MS, METRIC_NAME, TimeRange};
+use varve_service::{StorageUsage, UnusedMetrics, UnusedMetricsQuery, UsageQuery, ValueUsage};
 
 use super::tsdb;
 use crate::request::form::Form;
@@ -15,6 +16,8 @@ use crate::state::QueryState;
 
 /// Length of the time range if `start` is omitted.
 const DEFAULT_RANGE_MS: i64 = 3_600_000;
+/// Length of the period without reads if `period` is omitted.
+const DEFAULT_PERIOD_MS: i64 = 30 * DAY_MS;
 
 pub(crate) async fn usage(
     state: QueryState,
@@ -27,6 +30,38 @@ pub(crate) async fn usage(
     Ok(query_success(result, |out, usage| out.push_str(&usage_json(usage).to_string())))
 }
 
+/// Handles `/status/unused_metrics`. The tenant is extracted first, which rejects a tenant list.
+pub(crate) async fn unused_metrics(
+    Tenant(tenant): Tenant,
+    state: QueryState,
+    form: Form,
+) -> Result<Response, ApiError> {
+    form.check_syntax()?;
+    let usage = UsageQuery { by: METRIC_NAME.to_owned(), ..parse_query(&state, &form).await? };
+    let period_ms = positive_ms("period", form.get("period"))?.unwrap_or(DEFAULT_PERIOD_MS);
+    let since_ms = state.clock.now_ms().saturating_sub(period_ms);
+    let result = state.admin.unused_metrics(tenant, UnusedMetricsQuery { usage, since_ms }).await?;
+    Ok(query_success(result, |out, UnusedMetrics { usage, all_series, all_bytes, caveats }| {
+        let mut data = usage_json(usage);
+        data["all"] = json!({"series": all_series, "bytes": all_bytes});
+        data["complete"] = json!(caveats.is_empty());
+        data["caveats"] = json!(caveats);
+        out.push_str(&data.to_string());
+    }))
+}
+
+/// Parses the duration in the parameter `name` into milliseconds. Returns `None` if it is empty.
+fn positive_ms(name: &'static str, text: &str) -> Result<Option<i64>, ApiError> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    match parse_duration_ns(text).map(|ns| ns / 1_000_000) {
+        Ok(ms) if ms > 0 => Ok(Some(ms)),
+        Ok(_) => Err(ApiError::parameter(name, "must be positive")),
+        Err(e) => Err(ApiError::parameter(name, e)),
+    }
+}
+
 async fn parse_query(state: &QueryState, form: &Form) -> Result<UsageQuery, ApiError> {
     let limit = tsdb::limit(form)?;
     let end = form.time("end")?.unwrap_or_else(|| state.clock.now_ms());
@@ -34,14 +69,7 @@ async fn parse_query(state: &QueryState, form: &Form) -> Result<UsageQuery, ApiE
     if start >= end {
         return Err(ApiError::parameter("end", "must be later than start"));
     }
-    let offset = match form.get("offset") {
-        "" => end.saturating_sub(start),
-        text => match parse_duration_ns(text).map(|ns| ns / 1_000_000) {
-            Ok(offset) if offset > 0 => offset,
-            Ok(_) => return Err(ApiError::parameter("offset", "must be positive")),
-            Err(e) => return Err(ApiError::parameter("offset", e)),
-        },
-    };
+    let offset = positive_ms("offset", form.get("offset"))?.unwrap_or(end.saturating_sub(start));
     let by = match form.get("by") {
         "" => METRIC_NAME.to_owned(),
         name => label_name(name),

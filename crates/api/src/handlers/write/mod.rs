@@ -12,15 +12,18 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use http::{HeaderName, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use varve_model::{Error, ErrorKind, TenantId};
+use varve_runtime::run_cpu_intensive;
 use varve_service::{Admission, WriteFailure, WriteResult, decode_message};
 use varve_wire::remote_write::{self, DecodeError, Protocol, RawRequest, decompressed_len};
 
 pub(crate) use self::gaps::gaps;
+use self::negotiation::{Compression, negotiate, refusal_status};
 use crate::request::body::{drain, receive_body};
 use crate::request::identity::identity;
 use crate::request::tenant::Tenant;
+use crate::request::zstd_body;
 use crate::response::envelope::{self, ApiError};
 use crate::state::{WriteState, not_started};
 
@@ -54,19 +57,19 @@ async fn accept(
 ) -> Result<Response, ApiError> {
     let Tenant(tenant) = tenant?;
     let (parts, body) = request.into_parts();
-    let protocol = match negotiation::protocol(&parts.headers) {
-        Ok(protocol) => protocol,
+    let (protocol, compression) = match negotiate(&parts.headers) {
+        Ok(format) => format,
         Err(unsupported) => return Ok(unsupported.into_response()),
     };
     let Some(writer) = state.writer.get() else {
         drain(body, state.max_body).await;
         let (error, retry_after) = (not_started("distributor"), Some(Duration::from_secs(1)));
-        return Ok(respond(protocol, WriteFailure { error, retry_after }.into()));
+        return Ok(respond(protocol, &parts.headers, WriteFailure { error, retry_after }.into()));
     };
     let admission = writer.admit(&tenant);
     let received =
         receive_body(&parts.headers, body, state.body_limit(), &admission.memory).await?;
-    let request = async { decompress(&tenant, protocol, received?, &admission).await };
+    let request = async { decompress(&tenant, protocol, compression, received?, &admission).await };
     let written = match request.await.map_err(|error| admission.failure(error)) {
         Ok(request) => {
             let labels = identity(&parts).map(|caller| Arc::clone(&caller.labels));
@@ -85,13 +88,14 @@ async fn accept(
             failure.into()
         }
     };
-    Ok(respond(protocol, written))
+    Ok(respond(protocol, &parts.headers, written))
 }
 
 /// Decompresses the body within the tenant's size limits and the process's memory limit.
 async fn decompress(
     tenant: &TenantId,
     protocol: Protocol,
+    compression: Compression,
     body: Bytes,
     admission: &Admission,
 ) -> Result<RawRequest, Error> {
@@ -101,6 +105,24 @@ async fn decompress(
             format!("request body is {got} bytes long, the limit is {limit} (max_request_bytes)");
         return Err(Error::new(ErrorKind::TooLarge, message));
     }
+    let (limit, memory) = (admission.max_decompressed, &admission.memory);
+    let message = match compression {
+        Compression::Snappy => decompress_snappy(tenant, body, admission).await?,
+        // The size of the content can be unknown until it is decompressed.
+        Compression::Zstd => {
+            let decompress = move || zstd_body::decompress(&body, limit, memory);
+            run_cpu_intensive(tenant.as_str(), decompress).await?
+        }
+    };
+    memory.refund(got);
+    Ok(RawRequest::new(protocol, message, limit).with_memory(memory.clone()))
+}
+
+async fn decompress_snappy(
+    tenant: &TenantId,
+    body: Bytes,
+    admission: &Admission,
+) -> Result<Vec<u8>, Error> {
     let limit = admission.max_decompressed;
     let to_error = |e: DecodeError| match e.is_too_large() {
         true => Error::new(ErrorKind::TooLarge, format!("{e} (max_decompressed_bytes)")),
@@ -110,12 +132,10 @@ async fn decompress(
     admission.memory.charge(length)?;
     let message =
         decode_message(tenant.as_str(), length, move || remote_write::decompress(&body, limit));
-    let message = message.await.map_err(to_error)?;
-    admission.memory.refund(got);
-    Ok(RawRequest::new(protocol, message, limit).with_memory(admission.memory.clone()))
+    message.await.map_err(to_error)
 }
 
-fn respond(protocol: Protocol, written: WriteResult) -> Response {
+fn respond(protocol: Protocol, headers: &HeaderMap, written: WriteResult) -> Response {
     let WriteResult { samples, histograms, exemplars, refused, failure } = written;
     let lost = match protocol {
         // A remote write 1.0 sender treats a 400 response as the loss of all samples in the
@@ -132,7 +152,9 @@ fn respond(protocol: Protocol, written: WriteResult) -> Response {
             }
             envelope::retry_after(ApiError::from(error).into_text(), retry_after)
         }
-        None if lost => ApiError::bad_data(refused.message).into_text(),
+        None if lost => {
+            ApiError::new(refusal_status(headers), "bad_data", refused.message).into_text()
+        }
         None => StatusCode::NO_CONTENT.into_response(),
     };
     if protocol == Protocol::V2 {

@@ -2,7 +2,7 @@
 
 use axum::response::{IntoResponse, Response};
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE};
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, StatusCode};
 use varve_wire::remote_write::Protocol;
 
 use crate::response::envelope::ApiError;
@@ -10,10 +10,18 @@ use crate::response::envelope::ApiError;
 const MEDIA_TYPE: &str = "application/x-protobuf";
 const V1_MESSAGE: &str = "prometheus.WriteRequest";
 const V2_MESSAGE: &str = "io.prometheus.write.v2.Request";
+/// The encoding of the specification. As in Prometheus, a 415 response lists only this encoding.
 const ENCODING: &str = "snappy";
 /// The modes of remote write 2.0. A mode restricts only the sender, so all modes are ingested in
 /// the same way.
 const MODES: [&str; 3] = ["none", "stateless", "stateless-st"];
+
+/// The compression of a request body.
+#[derive(Clone, Copy)]
+pub(super) enum Compression {
+    Snappy,
+    Zstd,
+}
 
 /// An unsupported header value. The response has the status 415 and lists the supported values.
 pub(super) enum UnsupportedHeader {
@@ -32,17 +40,32 @@ impl IntoResponse for UnsupportedHeader {
     }
 }
 
-/// Returns the protocol version of a request. Missing headers mean version 1 with snappy.
-pub(super) fn protocol(headers: &HeaderMap) -> Result<Protocol, UnsupportedHeader> {
+/// Returns the protocol version and the compression of a request. Missing headers mean version 1
+/// with Snappy.
+pub(super) fn negotiate(headers: &HeaderMap) -> Result<(Protocol, Compression), UnsupportedHeader> {
     let text = |name: HeaderName| {
         let value = headers.get(name).filter(|value| !value.is_empty())?;
         Some(String::from_utf8_lossy(value.as_bytes()))
     };
-    if let Some(other) = text(CONTENT_ENCODING).filter(|encoding| encoding != ENCODING) {
-        return Err(UnsupportedHeader::ContentEncoding(other.into_owned()));
+    let compression = match text(CONTENT_ENCODING).as_deref() {
+        None | Some(ENCODING) => Compression::Snappy,
+        Some("zstd") => Compression::Zstd,
+        Some(other) => return Err(UnsupportedHeader::ContentEncoding(other.to_owned())),
+    };
+    let Some(value) = text(CONTENT_TYPE) else { return Ok((Protocol::V1, compression)) };
+    let protocol = parse_content_type(&value);
+    Ok((protocol.ok_or_else(|| UnsupportedHeader::ContentType(value.into_owned()))?, compression))
+}
+
+/// Returns the status for a request with samples that a retry cannot store.
+///
+/// After a 400, vmagent and vmalert send the request again with Snappy, and stop using zstd until
+/// they restart. After a 409, they only log the response, as Prometheus does after a 400.
+pub(super) fn refusal_status(headers: &HeaderMap) -> StatusCode {
+    match headers.contains_key("x-victoriametrics-remote-write-version") {
+        true => StatusCode::CONFLICT,
+        false => StatusCode::BAD_REQUEST,
     }
-    let Some(value) = text(CONTENT_TYPE) else { return Ok(Protocol::V1) };
-    parse_content_type(&value).ok_or_else(|| UnsupportedHeader::ContentType(value.into_owned()))
 }
 
 /// Returns `None` for unknown parameters too, because they may change the meaning of the body.

@@ -2,15 +2,16 @@
 
 mod server;
 
+use tonic::{Code, Status};
 use varve_cluster::{Channel, Cluster, MAX_MESSAGE};
 use varve_config::Role;
 use varve_model::{Error, ErrorKind, TenantId};
-use varve_querier::{MAX_LOAD_MINUTES, merge_activity, parse_query_id};
+use varve_querier::{ClusterUses, MAX_LOAD_MINUTES, merge_activity, parse_query_id};
 use varve_wire::nodes::node_label;
 use varve_wire::v1::diagnostics_client::DiagnosticsClient;
 use varve_wire::v1::{
-    CancelQueryRequest, ClusterResources, NodeResources, NodeStatus, QueriesRequest, QueryActivity,
-    ResourcesRequest, UnreachableNode,
+    CancelQueryRequest, ClusterResources, MetricUsesRequest, NodeResources, NodeStatus,
+    QueriesRequest, QueryActivity, ResourcesRequest, UnreachableNode,
 };
 
 pub(super) use self::server::service;
@@ -24,6 +25,26 @@ fn tenant_name(tenant: Option<TenantId>) -> String {
     tenant.map(|tenant| tenant.to_string()).unwrap_or_default()
 }
 
+fn runs_queries(node: &NodeStatus) -> bool {
+    node.roles.iter().any(|role| role == Role::Querier.name() || role == Role::Ruler.name())
+}
+
+/// Collects the uses of a tenant's metrics that are not recorded in the bucket.
+pub(super) async fn metric_uses(cluster: &Cluster, tenant: &TenantId) -> ClusterUses {
+    let call = |node, channel| {
+        let request = MetricUsesRequest { node, tenant: tenant.to_string() };
+        async move {
+            client(channel).metric_uses(request).await.map_err(|status| match status.code() {
+                Code::Unimplemented => Status::unimplemented("the node runs an older release"),
+                _ => status,
+            })
+        }
+    };
+    let (responses, unreachable) = cluster.call_nodes(runs_queries, call).await;
+    let nodes = responses.into_iter().map(|(_, response)| response.into_inner()).collect();
+    ClusterUses { cluster: cluster.status().await.cluster, nodes, unreachable }
+}
+
 /// Implements [`Admin::queries`](varve_service::Admin::queries).
 pub(super) async fn queries(
     cluster: &Cluster,
@@ -35,9 +56,6 @@ pub(super) async fn queries(
         return Err(Error::invalid(text));
     };
     let tenant = tenant_name(tenant);
-    let runs_queries = |node: &NodeStatus| {
-        node.roles.iter().any(|role| role == Role::Querier.name() || role == Role::Ruler.name())
-    };
     let call = |node, channel| {
         let request = QueriesRequest { node, tenant: tenant.clone(), minutes };
         async move { client(channel).queries(request).await }

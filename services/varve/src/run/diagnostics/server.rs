@@ -7,8 +7,9 @@ use async_trait::async_trait;
 use tokio::sync::Mutex;
 use tonic::{Request, Response, Status};
 use varve_cluster::Cluster;
+use varve_config::Role;
 use varve_disk::{Disk, RealDisk, Space};
-use varve_model::ErrorKind;
+use varve_model::{Error, ErrorKind, TenantId};
 use varve_runtime::spawn_blocking;
 use varve_wire::status::status;
 use varve_wire::v1;
@@ -82,6 +83,25 @@ impl Diagnostics for NodeDiagnostics {
         self.check_node(node)?;
         let found = self.admin.querier.get().is_some_and(|querier| querier.cancel(&tenant, number));
         Ok(Response::new(v1::CancelQueryResponse { found }))
+    }
+
+    async fn metric_uses(
+        &self,
+        request: Request<v1::MetricUsesRequest>,
+    ) -> Result<Response<v1::MetricUses>, Status> {
+        let v1::MetricUsesRequest { node, tenant } = request.into_inner();
+        self.check_node(node)?;
+        let tenant = TenantId::new(&tenant).map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let starting = || status(ErrorKind::Unavailable, "the node is starting");
+        let failed = |error: Error| status(error.kind, error.message);
+        let querier = self.admin.querier.get().ok_or_else(starting)?;
+        let pending_selectors = querier.pending_selectors(&tenant).map_err(failed)?.into();
+        let mut rule_queries = Vec::new();
+        if self.admin.config.has(Role::Ruler) {
+            let services = self.admin.ruler.get().ok_or_else(starting)?;
+            rule_queries = services.ruler.rule_queries(&tenant).await.map_err(failed)?;
+        }
+        Ok(Response::new(v1::MetricUses { pending_selectors, rule_queries }))
     }
 
     async fn resources(

@@ -1,0 +1,60 @@
+//! Reduces a selector to the matchers that determine which stored metrics it reads.
+
+use varve_model::{METRIC_NAME, MatchOp, Matcher, TENANT_LABEL};
+use varve_promql::ast::Expr;
+use varve_promql::classic::Conversion;
+use varve_promql::engine::EngineOptions;
+use varve_promql::source::SourceLabel;
+
+/// The label name, operator and value of a matcher.
+pub(crate) type Term<'a> = (&'a str, &'static str, &'a str);
+
+/// Calls `visit` with the matchers of each read of a query, including its implicit reads.
+pub(crate) fn for_each_read(
+    query: &Expr,
+    options: &EngineOptions,
+    mut visit: impl FnMut(&[Matcher]),
+) {
+    for selector in query.selectors() {
+        visit(&selector.matchers);
+        if let Some(conversion) = Conversion::of(options, &selector.matchers) {
+            visit(conversion.native_matchers());
+        }
+    }
+    if query.calls("info") {
+        visit(&[Matcher::equal(METRIC_NAME, "target_info")]);
+    }
+}
+
+/// Returns the terms that select at least the stored metrics that `matchers` read, or `None` if the
+/// selector matches every metric. `added` are the labels that the request adds to stored series.
+pub(crate) fn terms<'a>(
+    matchers: &'a [Matcher],
+    added: &'a [SourceLabel],
+) -> Option<Vec<Term<'a>>> {
+    let restrictive = matchers.iter().filter(|m| !matches_every_metric(m));
+    // Keeping only the name gives all selectors of a metric one record.
+    let has_name = restrictive
+        .clone()
+        .any(|m| m.name() == METRIC_NAME && matches!(m.op(), MatchOp::Equal | MatchOp::Regex));
+    let stored = |m: &'a Matcher| {
+        let name = match added.iter().find(|label| label.sets(m.name())) {
+            Some(label) if label.name() == m.name() => return None,
+            Some(label) => label.name(),
+            None => m.name(),
+        };
+        (name != TENANT_LABEL).then_some((name, m.op().as_str(), m.value()))
+    };
+    let kept = restrictive.filter(|m| !has_name || m.name() == METRIC_NAME);
+    Some(kept.filter_map(stored).collect::<Vec<_>>()).filter(|terms| !terms.is_empty())
+}
+
+fn matches_every_metric(matcher: &Matcher) -> bool {
+    match (matcher.op(), matcher.value()) {
+        (MatchOp::Regex, ".*") => true,
+        (MatchOp::Regex, ".+") | (MatchOp::NotEqual | MatchOp::NotRegex, "") => {
+            matcher.name() == METRIC_NAME
+        }
+        _ => false,
+    }
+}
