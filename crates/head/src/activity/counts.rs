@@ -145,6 +145,7 @@ impl ActiveCounts {
             let series = MovedSeries { labels, age: Some(0), newest, writer: 0, interval: 0 };
             self.add_moved(&series, true);
             self.set_reference(hash, reference);
+            self.released.entry(hash).and_modify(|series| series.is_reserved = false);
         }
     }
 

@@ -59,11 +59,19 @@ pub(crate) struct SeriesHandover {
 pub(crate) struct TenantHandovers {
     latest: SeriesHandover,
     ranges: RangeHistory,
+    /// Whether the writes have paused since the latest handover ended.
+    is_outdated: bool,
 }
 
 impl SeriesHandover {
     fn is_pending(&self) -> bool {
         Instant::now() < self.pending_until && !self.settled.is_cancelled()
+    }
+
+    /// Returns whether the handover has ended, and is older than a pause.
+    fn may_be_repeated(&self) -> bool {
+        let is_complete = self.complete_as_of.get().is_some();
+        self.started.elapsed() >= if is_complete { PAUSE } else { HANDOVER_TIMEOUT }
     }
 
     fn if_pending(&self) -> Option<Self> {
@@ -99,7 +107,7 @@ impl HostedReplica {
 
 impl Ingester {
     /// Returns the pending handover of a tenant's series to `hosted`. The first call starts a handover,
-    /// and so does a merge. `range_bits` defines the hash range of an append that needs the handover.
+    /// and so do a merge and a pause. `range_bits` defines the hash range of an append that needs the handover.
     pub(crate) fn series_handover(
         &self,
         hosted: &Arc<HostedReplica>,
@@ -107,6 +115,7 @@ impl Ingester {
         range_bits: Option<u32>,
     ) -> Option<SeriesHandover> {
         if let Some(known) = hosted.series_handovers.read().get(tenant)
+            && !known.is_outdated
             && (range_bits.is_none() || range_bits == known.ranges.latest)
         {
             return known.latest.if_pending();
@@ -127,12 +136,14 @@ impl Ingester {
             TenantHandovers {
                 latest: self.start_handover(hosted, id.clone(), removed, until),
                 ranges,
+                is_outdated: false,
             }
         });
         // The first append of a new leader does not show whether the merge is recent.
-        let mut until = deadline(known.ranges.latest.is_none());
+        let has_resumed = std::mem::take(&mut known.is_outdated);
+        let mut until = deadline(known.ranges.latest.is_none() && !has_resumed);
         let removed = removed_for(&mut known.ranges);
-        if !removed.is_empty() {
+        if has_resumed || !removed.is_empty() {
             if known.latest.is_pending() {
                 until = until.max(known.latest.pending_until);
             }
@@ -185,10 +196,8 @@ impl Ingester {
                 }
                 if last.1.elapsed() >= PAUSE {
                     // A merge may have removed this partition. The next split needs a new handover.
-                    let mut handovers = hosted.series_handovers.write();
-                    let known = handovers.get(tenant.as_str());
-                    if known.is_some_and(|known| known.latest.started.elapsed() >= PAUSE) {
-                        handovers.remove(tenant.as_str());
+                    if let Some(known) = hosted.series_handovers.write().get_mut(tenant.as_str()) {
+                        known.is_outdated = known.latest.may_be_repeated();
                     }
                 } else if hosted.partition.series_count(&tenant, HashRange::ALL) > 0 {
                     self.series_handover(hosted, tenant.as_str(), None);

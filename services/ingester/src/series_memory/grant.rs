@@ -141,8 +141,9 @@ impl Ingester {
                     moved_away += hosted.partition.series_memory().saturating_sub(current);
                 }
             }
+            let is_moving = topology.moving().any(|group| group.member_at(address).is_some());
             // A peer that lags or is down has not reported the split yet.
-            let retiring = peer.retiring(own.retiring).max(moved_away);
+            let retiring = peer.retiring(own.retiring, is_moving).max(moved_away);
             Some(NodeMemory { limit: report.limit, current: bytes, retiring })
         };
         let members = topology.group_of(replica).into_iter().flat_map(|group| &group.members);

@@ -82,9 +82,9 @@ impl Ingester {
         let mut peers = state.peers.lock();
         peers.retain(|peer, _| topology.ingesters().contains(peer));
         // A follower holds the same open samples as its leader.
-        let of_peer = |peer: &PeerReport| {
-            let (limit, current) = (peer.report.limit, peer.report.groups.values().sum());
-            NodeMemory { limit, current, retiring: peer.retiring(own.retiring) }.free_now() / 2
+        let of_peer = |PeerReport { report, .. }: &PeerReport| {
+            let (limit, current) = (report.limit, report.groups.values().sum());
+            NodeMemory { limit, current, retiring: report.retiring }.free_now() / 2
         };
         let spare = peers.values().map(of_peer).fold(own.spare_for_samples(), u64::min);
         state.spare.store(spare, Ordering::Relaxed);

@@ -20,10 +20,11 @@ impl PeerReport {
     }
 
     /// Returns the peer's retiring memory, if this node has `own` bytes. A peer that is down frees its
-    /// retiring memory only when it returns, and writes must not wait for that.
-    pub(super) fn retiring(&self, own: u64) -> u64 {
-        let is_down = self.received.elapsed() >= MAX_AGE;
-        if is_down { self.report.retiring.min(own) } else { self.report.retiring }
+    /// retiring memory only when it returns. Writes must not wait for that once the other replicas have
+    /// shipped, which is unknown while the peer `has_moving_groups`.
+    pub(super) fn retiring(&self, own: u64, has_moving_groups: bool) -> u64 {
+        let is_outdated = self.received.elapsed() >= MAX_AGE && !has_moving_groups;
+        if is_outdated { self.report.retiring.min(own) } else { self.report.retiring }
     }
 }
 
@@ -34,8 +35,9 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn retiring_memory_of_a_silent_peer_ends_with_the_local_retiring_memory() {
         let peer = PeerReport::new(SeriesMemoryReport { retiring: 300, ..Default::default() });
-        assert_eq!([0, 500].map(|own| peer.retiring(own)), [300, 300]);
+        assert_eq!([0, 500].map(|own| peer.retiring(own, false)), [300, 300]);
         tokio::time::advance(Duration::from_secs(10)).await;
-        assert_eq!([0, 500].map(|own| peer.retiring(own)), [0, 300]);
+        assert_eq!([0, 500].map(|own| peer.retiring(own, false)), [0, 300]);
+        assert_eq!(peer.retiring(0, true), 300);
     }
 }

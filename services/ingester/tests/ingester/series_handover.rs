@@ -48,6 +48,16 @@ async fn refused(
     panic!("the partition stays unavailable");
 }
 
+/// Lets two minutes pass, in which the replicas check their tenants several times.
+async fn pause_writes() {
+    for _ in 0..4 {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(31)).await;
+        tokio::time::resume();
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
 #[tokio::test]
 async fn series_keep_their_places_across_a_split_and_a_crash() {
     for ha_server in [0, A] {
@@ -99,12 +109,7 @@ async fn series_keep_their_places_if_a_removed_partition_is_used_again() {
     assert_eq!(refused(&live, (fourth, 0), 5, 0..8).await, 3);
     // The first partition receives all hashes for two minutes.
     live.append(first, &series(10..30, &[0])).await.unwrap();
-    for _ in 0..4 {
-        tokio::time::pause();
-        tokio::time::advance(Duration::from_secs(31)).await;
-        tokio::time::resume();
-        tokio::time::sleep(Duration::from_millis(10)).await;
-    }
+    pause_writes().await;
     assert_eq!(refused(&live, (fourth, 0), 5, 10..30).await, 0);
     assert_eq!(refused(&live, (fourth, 0), 5, 30..38).await, 8);
     live.stop().await;
@@ -149,6 +154,10 @@ async fn unreachable_earlier_partition_delays_only_refusals_and_only_for_a_minut
     tokio::time::resume();
     let response = live.append_limited(new, 0, 5, &series(0..8, &[30])).await.unwrap();
     assert_eq!((response.samples, response.refusals.len()), (5, 3));
+
+    pause_writes().await;
+    let response = live.append_limited(new, 0, 5, &series(0..8, &[60])).await.unwrap();
+    assert_eq!(response.samples, 5, "a pause does not repeat a handover that has not ended");
     live.stop().await;
 }
 
