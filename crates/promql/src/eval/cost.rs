@@ -21,7 +21,8 @@ pub(crate) async fn estimate(
     source: &Arc<dyn SeriesSource>,
 ) -> Result<ReadEstimate, Error> {
     let plan = crate::plan::plan(options, query, expr)?;
-    let estimates = Estimates::fetch(options, (query, expr, &plan), source).await?;
+    let query = Query { exact_series_count: true, ..query.clone() };
+    let estimates = Estimates::fetch(options, (&query, expr, &plan), source).await?;
     let incomplete = plan.nodes.iter().any(|node| node.operator == "info");
     let mut sum = ReadEstimate { incomplete, ..ReadEstimate::default() };
     for leaf in plan.leaves() {

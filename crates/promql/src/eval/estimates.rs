@@ -13,6 +13,9 @@ use crate::explain::Cost;
 use crate::plan::{Leaf, NodeId, Plan, PlannedPart, Restrictions};
 use crate::source::{Estimate, SeriesSource};
 
+/// Largest estimate that is replaced by a count. Counting lists the label sets of all series.
+const MAX_COUNTED_SERIES: u64 = 100_000;
+
 /// The storage estimates for the selectors of a plan.
 pub(crate) struct Estimates {
     /// The estimate of each selector, indexed by plan node.
@@ -22,8 +25,9 @@ pub(crate) struct Estimates {
 }
 
 impl Estimates {
-    /// Requests the estimates for all selectors concurrently. The series are counted separately,
-    /// because storage estimates count a series once for each block that contains it.
+    /// Requests the estimates for all selectors concurrently. Storage estimates count a series
+    /// once for each block that contains it, so the series are counted separately if there are few, or
+    /// if the query sets `exact_series_count`.
     pub(crate) async fn fetch(
         options: &EngineOptions,
         (query, expr, plan): (&Query, &Expr, &Plan),
@@ -33,13 +37,13 @@ impl Estimates {
         let parts = plan.divide(options, members, &Restrictions::default());
         let is_own = |leaf: &Leaf| !parts.iter().any(|part| part.ids.contains(&leaf.node_id));
         let own = plan.reads(options).into_iter().filter(is_own).map(|leaf| async move {
-            let count = source.count(leaf.selection.clone());
-            let (series, estimate) = try_join(count, source.estimate(leaf.selection)).await?;
-            Ok::<_, Error>((leaf.node_id, Estimate { series, ..estimate }))
+            let mut estimate = source.estimate(leaf.selection.clone()).await?;
+            if query.exact_series_count || estimate.series <= MAX_COUNTED_SERIES {
+                estimate.series = source.count(leaf.selection).await?;
+            }
+            Ok::<_, Error>((leaf.node_id, estimate))
         });
         let own = try_join_all(own.collect::<Vec<_>>());
-        // Members of release 0.2.0 count their series only on request.
-        let query = &Query { exact_series_count: true, ..query.clone() };
         let delegated = delegated::estimates(options, (query, expr, plan), members, &parts);
         let (own, delegated) = try_join(own, delegated).await?;
         let mut reads = vec![None; plan.nodes.len()];
