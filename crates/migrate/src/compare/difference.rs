@@ -53,7 +53,9 @@ impl Difference {
         mut rule: Rule,
     ) -> Self {
         let (old, mut new) = (by_labels(old, ignored), by_labels(new, ignored));
-        if let Rule::Noisy(NoisyRule { model, .. }) = &mut rule {
+        if let Rule::Noisy(NoisyRule { model, filters_values, .. }) = &mut rule {
+            // A filter does not explain a result that is lost completely.
+            *filters_values &= !new.is_empty();
             // A result that covers a part of the range must still have enough observations.
             let times = BTreeSet::from_iter(old.values().flatten().flat_map(Points::keys));
             model.stride = model.stride.min(times.len() / SEPARATED_OBSERVATIONS).max(1);

@@ -249,7 +249,7 @@ impl Comparison {
             let ([old, new], sent) = (&self.servers, widen_ranges(&query, resolution_ms));
             let responses =
                 tokio::join!(old.query_range(&sent, range), new.query_range(&sent, range));
-            let rule = Rule::new(&query, range, tolerance, resolution_ms);
+            let rule = Rule::new(&sent, range, tolerance, resolution_ms);
             let outcome = self.evaluate([&title, &sent], responses, rule).await?;
             let has_data = matches!(outcome, Outcome::Match | Outcome::Different);
             results.push(QueryResult { source, query, has_data });

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use varve_promql::ast::{DurationExpr, Expr, ExprKind};
+use varve_promql::ast::{BinaryOp, DurationExpr, Expr, ExprKind};
 use varve_promql::parse::{Options, parse_expr};
 
 use super::noise::{MIN_OBSERVATIONS, NoiseModel, SEPARATED_OBSERVATIONS};
@@ -86,6 +86,8 @@ impl Rule {
         let points = |ms: i64| if range.step > HOUR_MS { 0 } else { (ms - 1) / range.step + 1 };
         let filters = |expr: &Expr| match &expr.kind {
             ExprKind::Aggregate(aggregate) => aggregate.op.selects_series(),
+            // Equality selects states, which have no noise.
+            ExprKind::Binary(binary) if matches!(binary.op, BinaryOp::Eq | BinaryOp::Ne) => false,
             ExprKind::Binary(binary) => binary.op.is_comparison() && !binary.return_bool,
             _ => false,
         };

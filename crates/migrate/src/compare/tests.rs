@@ -173,7 +173,7 @@ fn counts_must_be_equal_but_measurements_may_differ_slightly() {
 #[test]
 fn only_the_edges_of_a_series_may_be_missing() {
     type HasPoint = fn(usize) -> bool;
-    let cases: [(&str, HasPoint, HasPoint, &[Kind]); 10] = [
+    let cases: [(&str, HasPoint, HasPoint, &[Kind]); 11] = [
         ("x", |at| (10..90).contains(&at), |at| (11..91).contains(&at), &[]),
         ("x", |at| at == 7, |_| false, &[]),
         ("x", |at| (10..15).contains(&at), |_| false, &[Kind::MissingSeries]),
@@ -184,6 +184,7 @@ fn only_the_edges_of_a_series_may_be_missing() {
         ("x > 1", |at| at % 20 < 10, |at| (at + 5) % 20 < 10, &[]),
         ("topk(2, x)", |_| true, |at| at < 340, &[Kind::MissingPeriod]),
         ("x == 0", |_| true, |_| false, &[Kind::MissingSeries]),
+        ("x == 0", |at| (10..20).contains(&at), |_| false, &[Kind::MissingSeries]),
     ];
     for (case, (query, old, new, expected)) in cases.into_iter().enumerate() {
         let [old, new] = [old, new].map(|has_point| {
@@ -192,6 +193,8 @@ fn only_the_edges_of_a_series_may_be_missing() {
         });
         assert_eq!(faults(&compare(query, old, new)), expected, "case {case}");
     }
+    let short = vec![constant(0, 2.0, |at| (10..20).contains(&at))];
+    assert_eq!(faults(&compare("x > 1", short, Vec::new())), [Kind::MissingSeries]);
 }
 
 #[test]
