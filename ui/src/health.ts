@@ -5,7 +5,7 @@ import { call, callCluster, every, isInaccessible } from "./api";
 import { h, hasSelection, show, type Child } from "./dom";
 import { age, dateTime, long } from "./format";
 import { errorMessage, stat, state, table, type Column } from "./components";
-import { showProblemCount } from "./health-badge";
+import { showProblemCount, showStatusError } from "./health-badge";
 import { combine, fetchTenantProblems, problemList, type Problem } from "./problems";
 import { memoryTable, resourceTable, type Memory, type Resources } from "./resources";
 import { root } from "./settings";
@@ -135,14 +135,15 @@ export function health(container: HTMLElement, signal: AbortSignal): void {
       const { data } = await callCluster<Cluster>("admin/cluster", {}, signal);
       all = combine(data.problems, tenantProblems);
       show(notes);
+      showProblemCount(all);
       drawNodes(data);
     } catch (error) {
       if (signal.aborted) return;
       show(notes, errorMessage(error));
+      showStatusError(error, all);
       // The cluster's problems are unknown, so the page must not report that there are none.
-      if (all.length === 0) return (showProblemCount([]), show(problems));
+      if (all.length === 0) return show(problems);
     }
-    showProblemCount(all);
     if (!hasSelection(problems)) show(problems, problemList(all, expandedGroups));
   }
 

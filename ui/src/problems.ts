@@ -78,12 +78,15 @@ function senderProblem({ labels, annotations }: Alerts["alerts"][number]): Probl
 }
 
 /** Fetches the tenant's problems with senders, rules and blocks. */
-export async function fetchTenantProblems(signal: AbortSignal): Promise<Problem[]> {
+export async function fetchTenantProblems(
+  signal: AbortSignal,
+  { withBlocks } = { withBlocks: true },
+): Promise<Problem[]> {
   const none = (): null => null;
   const [alerts, rules, blocks] = await Promise.all([
     call<Alerts>("alerts", {}, signal).catch(none),
     call<Rules>("rules", { exclude_alerts: "true" }, signal).catch(none),
-    call<{ blocks: Block[] }>("status/tsdb/blocks", {}, signal).catch(none),
+    withBlocks ? call<{ blocks: Block[] }>("status/tsdb/blocks", {}, signal).catch(none) : null,
   ]);
   const senders = (alerts?.data.alerts ?? []).filter(({ labels }) =>
     /^Sender(Down|Behind|LabelCollision)$/.test(labels.alertname ?? ""),
