@@ -129,6 +129,23 @@ fn plan_shows_the_external_labels_that_the_series_of_prometheus_get() {
 }
 
 #[test]
+fn second_prometheus_with_the_same_external_labels_causes_a_warning() {
+    let (fixture, now) = (Fixture::new(), SystemClock.now_ms());
+    let start = |(name, cluster): (&str, &str)| {
+        let config = format!("global: {{external_labels: {{cluster: {cluster}}}}}");
+        Prometheus::start(name, fixture.dir.path(), &config, "")
+    };
+    let servers = [("a", "eu"), ("b", "us"), ("c", "eu")].map(start);
+    for (server, is_merged) in servers.iter().flatten().zip([false, false, true]) {
+        let request = body(vec![series(&[("__name__", "up")], &[(now - 1000, 1.0)])]);
+        assert_eq!(send(&server.write_url(), "anonymous", request).status, 204);
+        let start = format!("--start={}", now / 1000 - 60);
+        let output = fixture.import(Path::new(&server.url("")), &[&start]);
+        assert_eq!(output.contains("from another source"), is_merged, "{output}");
+    }
+}
+
+#[test]
 fn repeated_match_imports_each_matching_series_once() {
     let (old, new) = (Fixture::new(), Fixture::new());
     let blocks = kind_dir(&sample_blocks(), "thanos-raw");

@@ -46,6 +46,8 @@ pub struct Job {
     pub(super) cut: CutKey,
     /// The cut numbers of all jobs of the group.
     pub(super) planned_cuts: Arc<HashSet<u64>>,
+    /// The labels that a source server adds to its series, without those that the import drops.
+    pub(super) server_labels: BTreeMap<String, String>,
     /// The records of earlier imports that have given the blocks other external labels.
     pub(super) relabeled: Vec<OriginRecord>,
 }
@@ -100,6 +102,7 @@ pub(super) fn jobs(
             source_hash,
             cut: cut(source.clone(), range, range != whole, destination),
             planned_cuts: Arc::default(),
+            server_labels: BTreeMap::new(),
             relabeled: destination.origins.with_other_labels(&blocks, &labels),
         }));
     }
@@ -233,6 +236,7 @@ mod tests {
             source_hash: 0,
             cut: CutKey { partition: CutKey::IMPORT_PARTITION, window_end: 0, cut: 0 },
             planned_cuts: Arc::default(),
+            server_labels: BTreeMap::new(),
             relabeled: Vec::new(),
         }
     }

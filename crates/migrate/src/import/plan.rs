@@ -66,6 +66,13 @@ impl Plan {
         options: &ImportOptions,
         destinations: &HashMap<TenantId, Destination>,
     ) {
+        let kept = |destination: &Destination| -> BTreeMap<String, String> {
+            added
+                .iter()
+                .filter(|(name, _)| !destination.relabeling.drops(name))
+                .map(owned)
+                .collect()
+        };
         let mut groups: BTreeMap<_, Vec<Part>> = BTreeMap::new();
         for of_tenant in streams.chunk_by(|a, b| a.tenant == b.tenant) {
             let (tenant, destination) = (&of_tenant[0].tenant, &destinations[&of_tenant[0].tenant]);
@@ -75,8 +82,7 @@ impl Plan {
                 let parts = periods::parts(stream, &by_source, options, self);
                 imported.extend((!parts.is_empty()).then_some(stream));
                 let mut shown = labels.clone();
-                let kept = added.iter().filter(|(name, _)| !destination.relabeling.drops(name));
-                shown.extend(kept.map(owned));
+                shown.extend(kept(destination));
                 let planned = Resolution::ALL.map(|r| summarize(stream, added, &shown, r, &parts));
                 self.streams.extend(planned.into_iter().rev().filter(|one| one.blocks > 0));
                 for part in parts {
@@ -89,7 +95,10 @@ impl Plan {
         for (group, ((tenant, ..), parts)) in groups.into_iter().enumerate() {
             let mut jobs = job::jobs(group, parts, &destinations[&tenant], options);
             let cuts = Arc::new(jobs.iter().map(|job| job.cut.cut).collect());
-            jobs.iter_mut().for_each(|job| job.planned_cuts = Arc::clone(&cuts));
+            for job in &mut jobs {
+                job.planned_cuts = Arc::clone(&cuts);
+                job.server_labels = kept(&destinations[&tenant]);
+            }
             self.jobs.extend(jobs);
         }
         if !options.supports_rollups && self.jobs.iter().any(|j| j.resolution != Resolution::Raw) {

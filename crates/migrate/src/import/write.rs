@@ -1,6 +1,7 @@
 //! Writes the new data of a job and commits its blocks together. Raw samples become one block per
 //! day.
 
+use std::collections::BTreeSet;
 use tokio::runtime::Handle;
 use varve_block::{BlockEntry, BlockSpec, BlockWriter, FinishedBlock, Provenance};
 use varve_bucket::catalog::Uploads;
@@ -55,8 +56,12 @@ impl Import {
             runtime
                 .block_on((self.check_tenant)(job.tenant.clone()))
                 .map_err(MigrateError::Tenant)?;
-            let origin = OriginRecord::new(self.id, &job.external_labels());
-            runtime.block_on(origin.store(&self.catalog, job))?;
+            // Later plans look up both the labels that the import adds, and all external labels.
+            let added = job.external_labels();
+            let all = added.clone().into_iter().chain(job.server_labels.clone()).collect();
+            for labels in BTreeSet::from([added, all]) {
+                runtime.block_on(OriginRecord::new(self.id, &labels).store(&self.catalog, job))?;
+            }
             let change = Change::ship(job.cut, blocks);
             let committed = runtime.block_on(self.catalog.commit(&job.tenant, change))?;
             if matches!(committed, CommitOutcome::AlreadyApplied { .. }) {
