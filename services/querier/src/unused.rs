@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::slice;
 use std::sync::Arc;
 
+use futures::stream::{self, StreamExt, TryStreamExt};
 use ulid::Ulid;
 use varve_model::date::CivilTime;
 use varve_model::{
@@ -23,6 +24,8 @@ use crate::usage::{metric_names, needs_index, summarize};
 
 /// The metrics from which rulers restore alerts, and the name of series without a metric name.
 const RESERVED_NAMES: [&str; 3] = ["ALERTS", "ALERTS_FOR_STATE", ""];
+/// Number of selectors without a metric name that are resolved at the same time.
+const CONCURRENT_LOOKUPS: usize = 8;
 
 /// The uses of a tenant's metrics that only the nodes of the cluster know.
 pub struct ClusterUses {
@@ -130,13 +133,11 @@ async fn remove_used(
     };
     SCRAPE_REPORTS.into_iter().chain(RESERVED_NAMES).for_each(&mut remove);
     let (all_names, _reservations) = metric_names(session, Vec::new(), range).await?;
+    let mut lookups = Vec::new();
     for matchers in log.used_since(since_ms) {
         match &matchers[..] {
             [m] if m.name() == METRIC_NAME && m.op() == MatchOp::Equal => remove(m.value()),
-            _ if needs_index(&matchers) => {
-                let (names, _reservations) = metric_names(session, matchers, range).await?;
-                names.iter().for_each(|name| remove(name));
-            }
+            _ if needs_index(&matchers) => lookups.push(metric_names(session, matchers, range)),
             _ => {
                 let is_selected = |name: &&String| matchers.iter().all(|m| m.matches(name));
                 all_names.iter().filter(is_selected).for_each(|name| remove(name));
@@ -144,6 +145,12 @@ async fn remove_used(
                 tokio::task::yield_now().await;
             }
         }
+    }
+    let mut lookups = stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS);
+    while !families.is_empty()
+        && let Some((names, _reservations)) = lookups.try_next().await?
+    {
+        names.iter().for_each(|name| _ = families.remove(family(name)));
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The local copy of the selectors that are not in the bucket yet.
 //!
-//! The file preserves them if the process is killed, or restarts during a bucket outage. It is not
-//! synced, and exists only while selectors are pending.
+//! The file preserves them if the process is killed, or restarts during a bucket outage. It exists
+//! only while selectors are pending.
 
 use std::path::Path;
 use std::{fs, io};
@@ -29,5 +29,7 @@ pub(super) fn write(path: &Path, logs: &PendingLogs) -> io::Result<()> {
     }
     let temporary = path.with_extension("tmp");
     fs::write(&temporary, serde_json::to_vec(logs)?)?;
+    // An empty file after a power loss would restart the observation of all tenants.
+    fs::File::open(&temporary)?.sync_all()?;
     fs::rename(temporary, path)
 }

@@ -11,8 +11,9 @@ use super::terms::Term;
 
 /// Maximum number of remembered hashes. Forgetting a hash only causes another write.
 const MAX_RECORDED: usize = 1 << 17;
-/// Maximum size of the pending selectors of all tenants, in bytes.
-const MAX_PENDING_BYTES: usize = 4 << 20;
+/// Maximum size of the pending selectors of all tenants, in bytes. Each tenant leaves as much free
+/// as it uses, so that one tenant cannot end the observation of the others.
+const MAX_PENDING_BYTES: usize = 8 << 20;
 /// Maximum size of one selector, in bytes.
 const MAX_SELECTOR_BYTES: usize = 16 << 10;
 /// Maximum number of tenants with pending selectors.
@@ -26,6 +27,8 @@ pub(super) struct Recorder {
     /// The hashes of period, tenant and selector that have been recorded.
     recorded: HashSet<u64>,
     pending: HashMap<TenantId, SelectorLog>,
+    /// The size of the pending selectors, by tenant and in total.
+    tenant_bytes: HashMap<TenantId, usize>,
     pending_bytes: usize,
 }
 
@@ -40,9 +43,11 @@ impl Recorder {
         let saved = saved.into_iter().flatten();
         let pending: HashMap<_, _> =
             saved.filter_map(|(name, log)| Some((TenantId::new(&name).ok()?, log))).collect();
-        let selectors = pending.values().flat_map(|log| log.last_used.keys());
-        let pending_bytes = selectors.map(Selector::size).sum();
-        Self { empty, hasher: RandomState::new(), recorded: HashSet::new(), pending, pending_bytes }
+        let size = |log: &SelectorLog| log.last_used.keys().map(Selector::size).sum::<usize>();
+        let tenant_bytes: HashMap<_, _> =
+            pending.iter().map(|(id, log)| (id.clone(), size(log))).collect();
+        let (pending_bytes, hasher) = (tenant_bytes.values().sum(), RandomState::new());
+        Self { empty, hasher, recorded: HashSet::new(), pending, tenant_bytes, pending_bytes }
     }
 
     /// Records a selector, and returns whether the pending selectors have changed. A selector that
@@ -66,8 +71,9 @@ impl Recorder {
             self.empty.mark_dropped(now_ms);
             return false;
         }
-        let max_bytes =
-            MAX_SELECTOR_BYTES.min(MAX_PENDING_BYTES.saturating_sub(self.pending_bytes));
+        let own = self.tenant_bytes.entry(tenant.clone()).or_default();
+        let free = MAX_PENDING_BYTES.saturating_sub(self.pending_bytes + *own);
+        let max_bytes = MAX_SELECTOR_BYTES.min(free);
         let selector = Some(Selector::new(terms)).filter(|s| s.size() <= max_bytes);
         let selector = selector.unwrap_or_default();
         let size = selector.size();
@@ -75,6 +81,7 @@ impl Recorder {
         log.first_read_ms = log.first_read_ms.or(is_complete.then_some(now_ms));
         if log.last_used.insert(selector, now_ms).is_none() {
             self.pending_bytes += size;
+            *own += size;
         }
         true
     }
@@ -97,13 +104,32 @@ impl Recorder {
     /// Removes the selectors of `stored`, unless they have been used again.
     pub(super) fn mark_stored(&mut self, tenant: &TenantId, stored: &SelectorLog) {
         let Some(log) = self.pending.get_mut(tenant) else { return };
-        log.last_used.retain(|selector, time| {
-            let is_stored = stored.last_used.get(selector) == Some(time);
-            self.pending_bytes -= if is_stored { selector.size() } else { 0 };
-            !is_stored
-        });
+        let is_stored =
+            |selector: &Selector, time: &mut i64| stored.last_used.get(selector) == Some(time);
+        let removed = log.last_used.extract_if(.., is_stored);
+        let freed: usize = removed.map(|(selector, _)| selector.size()).sum();
+        self.pending_bytes -= freed;
+        self.tenant_bytes.entry(tenant.clone()).and_modify(|own| *own -= freed);
         if log.last_used.is_empty() {
+            self.tenant_bytes.remove(tenant);
             self.pending.remove(tenant);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flood_of_selectors_ends_only_the_observation_of_its_own_tenant() {
+        let [noisy, quiet] = ["noisy", "quiet"].map(|name| TenantId::new(name).unwrap());
+        let mut recorder = Recorder::new(1, Some(Vec::new()));
+        for n in 0..1000 {
+            recorder.record(&noisy, &[("pod", "=", &format!("{n:10000}"))], 1, true);
+        }
+        recorder.record(&quiet, &[("pod", "=", &format!("{:10000}", 0))], 1, true);
+        let observed = [noisy, quiet].map(|tenant| recorder.pending(&tenant).observed_since());
+        assert_eq!(observed, [Some(PERIOD_MS), Some(1)]);
     }
 }
