@@ -6,7 +6,7 @@
 # The last stage is the only definition of the image. `make dist` combines it with cross-compiled
 # binaries (release/archive/build-stage), and `make kubernetes` runs its pods with the contents of
 # that stage (tests/helm/cluster/images.py).
-FROM rust:1.95-trixie AS build
+FROM rust:1.100-trixie AS build
 WORKDIR /varve
 COPY . .
 # Pass the flag only to the binary, because procedural macros cannot be linked statically. The

@@ -71,7 +71,7 @@ build_go_module() { # OUTPUT MODULE VERSION ARGUMENT...
 
 # All programs use the oracle's toolchain, so that they share compiled packages.
 select_go_toolchain() {
-  have go || skip "install Go 1.21 or later (https://go.dev/dl)"
+  have go || skip "install Go 1.27 or later (https://go.dev/dl)"
   GOTOOLCHAIN=go$(sed -n 's/^go //p' "$tests/oracle/go.mod")
   export GOTOOLCHAIN CGO_ENABLED=0
 }
@@ -93,7 +93,7 @@ install_go() {
 }
 
 install_peers() {
-  have go || skip "install Go 1.21 or later (https://go.dev/dl)"
+  have go || skip "install Go 1.27 or later (https://go.dev/dl)"
   bash "$tests/../benches/peers.sh" "$tools/bin" victoria-metrics vmagent cortex
 }
 
@@ -111,8 +111,8 @@ create_venv() { # DIRECTORY PYTHON_VERSION PACKAGE...
 }
 
 install_python() {
-  python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null ||
-    skip "install Python 3.11 or later, with the venv module"
+  python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null ||
+    skip "install Python 3.15 or later, with the venv module"
   # A virtual environment works only with the version of Python that created it.
   pinned python create_venv "$(python3 --version)" 'moto[server,s3]==5.2.7' pyarrow==27.0.0 \
     duckdb==2.0.1 opentelemetry-exporter-otlp==1.46.2 prometheus-client==0.27.0
@@ -133,12 +133,12 @@ bundle_perses_plugin() { # DIRECTORY PACKAGE...
 }
 
 install_node() {
-  { have npm && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; } ||
-    skip "install Node.js 20 or later, with npm"
-  pinned node npm_install azurite@3.35.0 playwright-core@1.66.1 \
-    @opentelemetry/api@1.9.1 @opentelemetry/{resources,sdk-metrics}@2.12.2 \
-    @opentelemetry/exporter-metrics-otlp-{http,proto}@0.223.3
-  pinned perses bundle_perses_plugin @perses-dev/prometheus-plugin@0.53.4 \
+  { have npm && node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)'; } ||
+    skip "install Node.js 26 or later, with npm"
+  pinned node npm_install azurite@3.38.0 playwright-core@1.66.1 \
+    @opentelemetry/api@1.10.0 @opentelemetry/{resources,sdk-metrics}@3.2.0 \
+    @opentelemetry/exporter-metrics-otlp-{http,proto}@0.303.0
+  pinned perses bundle_perses_plugin @perses-dev/prometheus-plugin@0.58.0 \
     {react,react-dom}@18.3.1 esbuild@0.28.2
 }
 

@@ -44,7 +44,7 @@ func main() {
 		ProviderFactories: []confmap.ProviderFactory{fileprovider.NewFactory()},
 	}
 	command := otelcol.NewCommand(otelcol.CollectorSettings{
-		BuildInfo:              component.BuildInfo{Command: "collector", Description: "Collector", Version: "0.165.0"},
+		BuildInfo:              component.BuildInfo{Command: "collector", Description: "Collector", Version: "0.167.0"},
 		Factories:              factories,
 		ConfigProviderSettings: otelcol.ConfigProviderSettings{ResolverSettings: resolver},
 	})

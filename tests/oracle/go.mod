@@ -8,7 +8,7 @@ require (
 	github.com/prometheus/client_golang v1.25.0
 	github.com/prometheus/client_golang/exp v0.0.0-20261126113921-fa68a132eaca
 	github.com/prometheus/common v0.74.0
-	github.com/prometheus/prometheus v0.317.0-rc.0
+	github.com/prometheus/prometheus v0.317.0
 )
 
 require (

@@ -69,10 +69,10 @@ fn rolling_replacement_of_all_disks_loses_no_samples() {
     for varve in &mut cluster.all {
         varve.set_env("VARVE_FAILPOINTS", "ship.before-build=sleep(1000)");
     }
-    for index in 0..3 {
-        write(&cluster.all[index], index as i64);
-        lose_disk(&mut cluster.all[index]);
-        cluster.all[index].start();
+    for (index, varve) in (0..3).zip(&mut cluster.all) {
+        write(varve, index);
+        lose_disk(varve);
+        varve.start();
     }
     for varve in &cluster.all {
         assert_sample_count(varve, 3);

@@ -10,10 +10,10 @@ runs:
         cache: false
     - uses: actions/setup-node@v4
       with:
-        node-version: 22
+        node-version: 26
     - uses: actions/setup-python@v5
       with:
-        python-version: "3.13"
+        python-version: "3.15"
     - uses: mamba-org/setup-micromamba@v2
     - run: rustup toolchain install
       shell: bash

@@ -120,8 +120,7 @@ impl ExecuteResponse {
                 _ => return Err(error.clone()),
             },
         };
-        self.outputs = postcard::to_extend(&status, std::mem::take(&mut self.outputs))
-            .map_err(encoding_error)?;
+        postcard::to_extend(&status, &mut self.outputs).map_err(encoding_error)?;
         result.map_or(Ok(()), |output| output.encode(part, &mut self.outputs, &mut self.reserved))
     }
 
@@ -132,8 +131,7 @@ impl ExecuteResponse {
     pub fn finish(self, report: &ExecuteReport) -> Result<(Vec<u8>, Reservation), Error> {
         let bound = zstd::zstd_safe::compress_bound(self.outputs.len());
         let reserved = Reservation::new(self.reserved.budget(), bound)?;
-        let mut body =
-            postcard::to_allocvec(&(report, self.outputs.len())).map_err(encoding_error)?;
+        let mut body = postcard::to_vec(&(report, self.outputs.len())).map_err(encoding_error)?;
         body.extend(
             zstd::bulk::compress(&self.outputs, COMPRESSION_LEVEL).map_err(encoding_error)?,
         );

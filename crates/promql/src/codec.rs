@@ -12,7 +12,7 @@ use varve_model::{Error, ErrorKind};
 pub(crate) trait Codec: Serialize + DeserializeOwned {
     /// Appends the value to `out`.
     fn encode(&self, out: &mut Vec<u8>) {
-        *out = postcard::to_extend(self, std::mem::take(out))
+        postcard::to_extend(self, out)
             .expect("the buffer can grow, and all sequences have a known length");
     }
 

@@ -146,7 +146,7 @@ impl Route {
 
 impl Link {
     async fn accept(self: Arc<Self>, listener: TcpListener) {
-        for number in 0.. {
+        for number in 0..=usize::MAX {
             if let Ok((client, _)) = listener.accept().await {
                 tokio::spawn(Arc::clone(&self).serve(client, number));
             }

@@ -40,24 +40,24 @@ impl Certificate {
     }
 
     fn fields(&self) -> &TbsCertificate {
-        &self.0.tbs_certificate
+        self.0.tbs_certificate()
     }
 
     pub(crate) fn is_version_1(&self) -> bool {
-        self.fields().version == Version::V1 && self.fields().extensions.is_none()
+        self.fields().version() == Version::V1 && self.fields().extensions().is_none()
     }
 
     pub(crate) fn is_ca(&self) -> bool {
-        matches!(self.fields().get::<BasicConstraints>(), Ok(Some((_, basic))) if basic.ca)
+        matches!(self.fields().get_extension::<BasicConstraints>(), Ok(Some((_, basic))) if basic.ca)
     }
 
     pub(crate) fn has_alternative_names(&self) -> bool {
-        !matches!(self.fields().get::<SubjectAltName>(), Ok(None))
+        !matches!(self.fields().get_extension::<SubjectAltName>(), Ok(None))
     }
 
     /// Returns whether the public key has a supported type and length.
     pub(crate) fn has_supported_key(&self) -> bool {
-        let key = &self.fields().subject_public_key_info;
+        let key = self.fields().subject_public_key_info();
         let id = encode(&key.algorithm);
         let is_rsa = id == rustls::pki_types::alg_id::RSA_ENCRYPTION.as_ref();
         algorithms().all.iter().any(|algorithm| algorithm.public_key_alg_id().as_ref() == id)
@@ -66,14 +66,14 @@ impl Certificate {
 
     /// Returns the DER-encoded `SubjectPublicKeyInfo`.
     pub(crate) fn public_key(&self) -> Result<Vec<u8>, Error> {
-        let der = self.fields().subject_public_key_info.to_der();
+        let der = self.fields().subject_public_key_info().to_der();
         der.map_err(|_| CertificateError::BadEncoding.into())
     }
 
     /// Checks the validity period and the extended key usage.
     pub(crate) fn check_usable(&self, side: Side, now: UnixTime) -> Result<(), Error> {
         let unix = |time: Time| UnixTime::since_unix_epoch(time.to_unix_duration());
-        let validity = self.fields().validity;
+        let validity = self.fields().validity();
         let (not_before, not_after) = (unix(validity.not_before), unix(validity.not_after));
         if now < not_before {
             return Err(CertificateError::NotValidYetContext { time: now, not_before }.into());
@@ -83,7 +83,7 @@ impl Certificate {
         }
         let purpose = if side == Side::Server { ID_KP_SERVER_AUTH } else { ID_KP_CLIENT_AUTH };
         let allows = |usage: &_| [purpose, ANY_EXTENDED_KEY_USAGE].contains(usage);
-        match self.fields().get::<ExtendedKeyUsage>() {
+        match self.fields().get_extension::<ExtendedKeyUsage>() {
             Ok(None) => Ok(()),
             Ok(Some((_, usages))) if usages.0.iter().any(allows) => Ok(()),
             _ => Err(CertificateError::InvalidPurpose.into()),
@@ -93,21 +93,21 @@ impl Certificate {
     /// Returns whether this is a CA certificate with the name of the issuer of `issued`. A CA with
     /// name constraints never matches, because this module does not evaluate them.
     pub(crate) fn may_have_issued(&self, issued: &Self) -> bool {
-        let may_sign = match self.fields().get::<KeyUsage>() {
+        let may_sign = match self.fields().get_extension::<KeyUsage>() {
             Ok(usage) => usage.is_none_or(|(_, usage)| usage.key_cert_sign()),
             Err(_) => false,
         };
-        self.fields().subject == issued.fields().issuer
+        self.fields().subject() == issued.fields().issuer()
             && (self.is_ca() || self.is_version_1())
             && may_sign
-            && matches!(self.fields().get::<NameConstraints>(), Ok(None))
+            && matches!(self.fields().get_extension::<NameConstraints>(), Ok(None))
     }
 
     /// Verifies that `issuer` has signed this certificate.
     pub(crate) fn verify_signed_by(&self, issuer: &Self) -> Result<(), Error> {
         let message = self.fields().to_der().map_err(|_| CertificateError::BadEncoding)?;
-        let signature = self.0.signature.as_bytes().ok_or(CertificateError::BadEncoding)?;
-        let id = encode(&self.fields().signature);
+        let signature = self.0.signature().as_bytes().ok_or(CertificateError::BadEncoding)?;
+        let id = encode(self.fields().signature());
         let mut candidates = algorithms().all.to_vec();
         candidates.retain(|algorithm| algorithm.signature_alg_id().as_ref() == id);
         if candidates.is_empty() {
@@ -127,7 +127,7 @@ impl Certificate {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), Error> {
-        let info = &self.fields().subject_public_key_info;
+        let info = self.fields().subject_public_key_info();
         let key = info.subject_public_key.as_bytes().ok_or(CertificateError::BadEncoding)?;
         let id = encode(&info.algorithm);
         let algorithm = candidates.iter().find(|one| one.public_key_alg_id().as_ref() == id);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use reqwest::ClientBuilder;
 use reqwest::redirect::Policy;
 use rustls::ClientConfig;
-use rustls::crypto::ring;
+use rustls::crypto::CryptoProvider;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use varve_runtime::Files;
 
@@ -131,5 +131,5 @@ pub fn redirect_policy(has_credentials: bool) -> Policy {
 /// [`ClientTls`].
 pub fn install_crypto_provider() {
     // An error only means that a provider is already installed.
-    let _ = ring::default_provider().install_default();
+    let _ = CryptoProvider::clone(&provider()).install_default();
 }

@@ -13,6 +13,7 @@ use varve_runtime::Files;
 use crate::advice::UNSUPPORTED_KEY;
 use crate::certificate::Certificate;
 
+#[expect(deprecated, reason = "the provider with post-quantum algorithms is much slower to build")]
 static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(ring::default_provider()));
 

@@ -12,7 +12,7 @@ use rustls::sign::CertifiedKey;
 use tempfile::TempDir;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use varve_runtime::Files;
-use x509_cert::der::asn1::BitString;
+use x509_cert::der::asn1::{Any, BitString};
 use x509_cert::der::pem::LineEnding;
 use x509_cert::der::{Decode, Encode, EncodePem};
 
@@ -55,10 +55,18 @@ impl Party {
         let signed = party.params.signed_by(&party.key, &issuer).unwrap();
         let mut certificate = x509_cert::Certificate::from_der(signed.der()).unwrap();
         if version == x509_cert::Version::V1 {
-            certificate.tbs_certificate.version = version;
-            certificate.tbs_certificate.extensions = None;
-            let signature = signer.key.sign(&certificate.tbs_certificate.to_der().unwrap());
-            certificate.signature = BitString::from_bytes(&signature.unwrap()).unwrap();
+            // The first field is the version, and the last field has the extensions.
+            let fields = Vec::<Any>::from_der(&certificate.tbs_certificate().to_der().unwrap());
+            let mut fields = fields.unwrap().split_off(1);
+            fields.pop();
+            let signature = signer.key.sign(&fields.to_der().unwrap()).unwrap();
+            let parts = [
+                Any::encode_from(&fields),
+                Any::encode_from(certificate.signature_algorithm()),
+                Any::encode_from(&BitString::from_bytes(&signature).unwrap()),
+            ];
+            let der = Vec::from(parts.map(Result::unwrap)).to_der().unwrap();
+            certificate = x509_cert::Certificate::from_der(&der).unwrap();
         }
         let pem = certificate.to_pem(LineEnding::LF).unwrap() + &party.key.serialize_pem();
         std::fs::write(party.file(), pem).unwrap();

@@ -296,7 +296,7 @@ impl Forwarder<'_> {
                 | Reason::GroupSeriesLimit
                 | Reason::MemoryLimit
         );
-        let time = Some(refusal.timestamp).filter(|_| !is_whole_series);
+        let time = (!is_whole_series).then_some(refusal.timestamp);
         let (index, count) = (refusal.series as usize, u64::from(refusal.count));
         let position = (pending.origins.get(index).map(|o| o.ordinal), time);
         out.refusals.add(reason, count, position, || refusal.detail.clone());

@@ -117,7 +117,7 @@ async fn collect_periodically() {
     let workers = Handle::current().metrics().num_workers();
     let mut ticks = tokio::time::interval(COLLECT_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    for tick in 0_u64.. {
+    for tick in 0..=u64::MAX {
         ticks.tick().await;
         EPOCH.fetch_add(1, Ordering::Relaxed);
         if tick.is_multiple_of(BLOCKING_COLLECT_TICKS) {

@@ -106,7 +106,8 @@ fn collector_receives_connected_traces_of_a_replicated_write_and_a_sharded_query
         cluster.all.iter().map(|varve| varve.metric("varve_store_gateway_blocks_read_total")).sum()
     };
     let id = wait_for("a query reads blocks", TIMEOUT, || {
-        Some(traced_query()).filter(|_| block_reads() > 0.0)
+        let id = traced_query();
+        (block_reads() > 0.0).then_some(id)
     });
     collector.connected_trace(&id, |trace| {
         let mut requests = trace.named("bucket request").into_iter();

@@ -54,7 +54,7 @@ impl Merger {
         chunks: impl IntoIterator<Item = &'a EncodedChunk>,
         range: TimeRange,
     ) -> Result<(FloatSamples, HistogramSamples)> {
-        let mut chunks: SmallVec<[_; 8]> = chunks.into_iter().map(EncodedChunk::view).collect();
+        let mut chunks: SmallVec<_, 8> = chunks.into_iter().map(EncodedChunk::view).collect();
         let mut floats = FloatSamples::default();
         let histograms = self.merge_into(&mut chunks, range, &mut floats)?;
         Ok((floats, histograms))

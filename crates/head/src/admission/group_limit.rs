@@ -169,7 +169,7 @@ impl<'a> GroupCheck<'a> {
         let (proposed, hash) = (Arc::clone(&self.reservation.proposed), label_hash(labels));
         let mut pending = proposed.groups.lock();
         let is_exempt = self.limits.is_rule_result || labels.metric_name() == "up";
-        let mut admitted = SmallVec::<[(u64, GroupUsage); 4]>::new();
+        let mut admitted = SmallVec::<(u64, GroupUsage), 4>::new();
         for (position, limits) in self.limits.groups.iter().enumerate() {
             let is_per_metric = limits.setting == GroupSetting::PerMetric;
             let key = (self.id, is_per_metric, group_hash(&limits.by, |name| labels.get(name)));

@@ -82,7 +82,7 @@ impl Recoder {
         range: TimeRange,
         labels: impl FnOnce() -> Labels,
     ) -> Result<HistogramSamples> {
-        let mut views: SmallVec<[ChunkRef<'_>; 8]> = SmallVec::new();
+        let mut views: SmallVec<ChunkRef<'_>, 8> = SmallVec::new();
         for chunk in chunks.iter_mut().filter(|chunk| chunk.kind != Kind::Exemplar) {
             views.push(chunk.view()?);
         }

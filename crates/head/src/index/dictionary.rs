@@ -13,7 +13,7 @@ use varve_model::Labels;
 pub(crate) type PairId = u32;
 
 /// The label pair IDs of one series, sorted by label name.
-pub(crate) type Pairs = SmallVec<[PairId; 24]>;
+pub(crate) type Pairs = SmallVec<PairId, 24>;
 
 /// Number of pairs per page.
 const PAGE: usize = 1024;

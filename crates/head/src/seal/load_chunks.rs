@@ -79,8 +79,8 @@ impl FileLoader<'_> {
         (id, reference): (&TenantId, u64),
         index_rows: &[IndexRow],
     ) -> Result<()> {
-        let mut rows: SmallVec<[Row; 8]> = SmallVec::new();
-        let mut merges: SmallVec<[MergeKey; 2]> = SmallVec::new();
+        let mut rows: SmallVec<Row, 8> = SmallVec::new();
+        let mut merges: SmallVec<MergeKey, 2> = SmallVec::new();
         let mut newest = i64::MIN;
         for &IndexRow { ref header, merged, offset, len } in index_rows {
             // A skipped chunk needs a section too. A released cut is remembered only as long as a file

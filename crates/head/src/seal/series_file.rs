@@ -192,7 +192,7 @@ impl FileLabels<'_, '_> {
     }
 
     /// Returns the pair IDs in the tenant's `index`. Each pair of the file is looked up only once.
-    pub(crate) fn intern(&mut self, index: &mut Index) -> SmallVec<[PairId; 32]> {
+    pub(crate) fn intern(&mut self, index: &mut Index) -> SmallVec<PairId, 32> {
         let id = |number: &usize| {
             let FilePair { name, value, id } = &mut self.pairs[*number];
             *id.get_or_insert_with(|| index.intern((name.as_bytes(), value.as_bytes())))

@@ -116,13 +116,11 @@ impl Slice {
         let key =
             |chunk: &Chunk| (chunk.kind, chunk.window(), cut(chunk.window(), chunk.last_index));
         let (first_group, first_origin) = (self.groups.len(), self.origins.len());
-        let rows: SmallVec<[Row; 8]> = series.record.rows().collect();
+        let rows: SmallVec<Row, 8> = series.record.rows().collect();
         let mut new = series.buffers_before(job.index);
         if !series.unsealed().is_empty() {
-            new.insert_many(
-                0,
-                series.unsealed().iter().filter(|c| c.last_index < job.index).cloned(),
-            );
+            let unsealed = series.unsealed().iter().filter(|c| c.last_index < job.index);
+            new = unsealed.cloned().chain(new).collect();
         }
         while let Some(group_key @ (kind, window, in_cut)) = new.first().map(key) {
             let later = match new.len() {

@@ -293,7 +293,7 @@ impl Series {
 
     /// Returns the buffers that last changed before log index `index` as chunks, in the order in
     /// which [`Self::convert_closed`] would add them.
-    pub(crate) fn buffers_before(&self, index: u64) -> SmallVec<[Chunk; 1]> {
+    pub(crate) fn buffers_before(&self, index: u64) -> SmallVec<Chunk, 1> {
         to_chunks(
             self.exemplars().map(Arc::as_ref).filter(|b| b.last_index < index),
             self.open.as_ref().filter(|b| b.last_index < index),
@@ -370,7 +370,7 @@ fn to_chunks(
     exemplars: Option<&ExemplarBuffer>,
     open: Option<&Arc<Buffer>>,
     late: Option<&Arc<Buffer>>,
-) -> SmallVec<[Chunk; 1]> {
+) -> SmallVec<Chunk, 1> {
     let mut chunks = SmallVec::new();
     if let Some(exemplars) = exemplars {
         chunks.extend(Chunk::close_exemplars(exemplars));

@@ -14,7 +14,7 @@ use crate::series::Series;
 pub(crate) const GROUP_SERIES: usize = 32;
 
 /// The series that are prefetched together.
-pub(crate) type SeriesGroup<'a> = SmallVec<[&'a Series; GROUP_SERIES]>;
+pub(crate) type SeriesGroup<'a> = SmallVec<&'a Series, GROUP_SERIES>;
 
 /// Loads the series themselves and the headers of their open buffers.
 pub(crate) fn headers(group: &[&Series]) {

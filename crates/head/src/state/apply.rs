@@ -298,7 +298,7 @@ fn in_order(
     let histogram =
         |Sample { time, start, value }| Sample { time, start, value: Value::Histogram(value) };
     let all = floats.into_iter().map(float).chain(histograms.into_iter().map(histogram));
-    let mut all: SmallVec<[Sample<Value>; 1]> = all.collect();
+    let mut all: SmallVec<Sample<Value>, 1> = all.collect();
     if !sorted {
         all.sort_by_key(|s| s.time);
     }

@@ -93,7 +93,7 @@ impl Target {
     /// Returns a series as Prometheus sends it, or `None` if Prometheus sends none of its samples.
     pub(super) fn as_sent(&self, series: Series) -> Option<Series> {
         let labels = relabel(&series.labels, &self.entry.write_relabel_configs)?;
-        let histograms = Some(series.histograms).filter(|_| self.entry.send_native_histograms);
+        let histograms = self.entry.send_native_histograms.then_some(series.histograms);
         let sent =
             Series { labels, floats: series.floats, histograms: histograms.unwrap_or_default() };
         (sample_count(&sent) > 0).then_some(sent)

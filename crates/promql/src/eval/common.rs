@@ -171,7 +171,7 @@ impl<'a> Recorder<'a> {
         let bytes: usize = batch.rows.iter().map(Row::memory).sum();
         let capacity = &self.inner_ctx.common_results.capacity;
         capacity
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |capacity| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |capacity| {
                 capacity.checked_sub(bytes)
             })
             .ok()?;

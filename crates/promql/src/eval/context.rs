@@ -93,7 +93,7 @@ struct Counters {
 pub(crate) struct MemoryGuard {
     memory: Arc<MemoryAccounts>,
     /// The reserved bytes, by the plan node that they are attributed to.
-    bytes: SmallVec<[(NodeId, usize); 1]>,
+    bytes: SmallVec<(NodeId, usize), 1>,
     samples: u64,
     counters: Arc<Counters>,
 }

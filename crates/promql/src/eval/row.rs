@@ -22,7 +22,7 @@ const SKIPPED_CELLS: usize = 32;
 const MIN_VECTORIZED_CELLS: usize = 8;
 
 /// The float values of a series, one per step.
-pub(crate) type Floats = SmallVec<[f64; 4]>;
+pub(crate) type Floats = SmallVec<f64, 4>;
 
 /// The histogram values of a series, one per step.
 pub(crate) type Histograms = Box<[Option<Arc<Histogram>>]>;
@@ -72,7 +72,7 @@ impl Row {
     /// Creates a row without samples.
     #[inline]
     pub(crate) fn empty(labels: impl Into<SeriesLabels>, steps: usize) -> Self {
-        let floats = SmallVec::from_elem(absent(), steps);
+        let floats = smallvec::from_elem(absent(), steps);
         Self { labels: labels.into(), origin: None, drop_name: false, floats, histograms: None }
     }
 
@@ -195,15 +195,15 @@ impl Row {
 
     fn search_float_steps(&self) -> Range<usize> {
         // The first comparison ends the search in a row that has a float at this end.
-        let is_empty = |cells: &&[f64]| {
+        let is_empty = |cells: &&[f64; SKIPPED_CELLS]| {
             let differences = cells.iter().map(|v| v.to_bits() ^ absent().to_bits());
             is_absent(cells[0]) && differences.fold(0, |all, bits| all | bits) == 0
         };
         let cells = &self.floats[..];
-        let start = SKIPPED_CELLS * cells.chunks_exact(SKIPPED_CELLS).take_while(is_empty).count();
+        let start = SKIPPED_CELLS * cells.as_chunks().0.iter().take_while(is_empty).count();
         let Some(first) = cells[start..].iter().position(|v| !is_absent(*v)) else { return 0..0 };
         let end = cells.len()
-            - SKIPPED_CELLS * cells.rchunks_exact(SKIPPED_CELLS).take_while(is_empty).count();
+            - SKIPPED_CELLS * cells.as_rchunks().1.iter().rev().take_while(is_empty).count();
         start + first..cells[..end].iter().rposition(|v| !is_absent(*v)).map_or(0, |last| last + 1)
     }
 

@@ -78,7 +78,7 @@ pub(crate) fn row(ctx: &Context<'_>, node: &Node, select: &Select, series: &Stor
 pub(crate) fn count(counts: &mut Counts, grid: Grid, select: &Select, series: &StoredSeries) {
     let (floats, histograms) = (&series.floats, &series.histograms);
     let mut seen = i64::MIN;
-    for step in 0..grid.steps {
+    for (step, read) in counts.read[..grid.steps].iter_mut().enumerate() {
         let at = select.lookup.of(grid.time(step));
         let from = at.saturating_sub(select.lookback).max(seen);
         seen = at.saturating_add(select.lookback);
@@ -88,7 +88,7 @@ pub(crate) fn count(counts: &mut Counts, grid: Grid, select: &Select, series: &S
         let new_floats = floats.values[new(&floats.times)].iter().filter(|v| !is_stale(**v));
         let new_histograms = histograms.values[new(&histograms.times)].iter();
         let sizes = new_histograms.filter(|h| !h.is_stale()).map(sample_stats::size);
-        counts.read[step] += new_floats.count() as u64 + sizes.sum::<u64>();
+        *read += new_floats.count() as u64 + sizes.sum::<u64>();
     }
 }
 

@@ -51,7 +51,7 @@ struct Summary {
     /// Whether a scalar argument of the subexpression's own operator depends on series.
     has_variable_argument: bool,
     /// The use of each member label.
-    labels: SmallVec<[LabelUse; 2]>,
+    labels: SmallVec<LabelUse, 2>,
 }
 
 struct Division<'a> {

@@ -73,7 +73,7 @@ impl SeriesReader for ResultReader {
             if rank.is_multiple_of(PREFETCH_SERIES) {
                 prefetch(result, rank..self.ranks.end.min(rank + PREFETCH_SERIES));
             }
-            let mut chunks: SmallVec<[_; 10]> = SmallVec::new();
+            let mut chunks: SmallVec<_, 10> = SmallVec::new();
             for (batch, series) in result.raw.get(rank) {
                 chunks.extend(result.batches[*batch as usize].chunks(*series as usize));
             }
@@ -131,7 +131,7 @@ fn newest_range(chunks: &[ChunkRef<'_>], range: TimeRange) -> TimeRange {
 /// Loads the chunks of several series into the CPU cache. Label order is unrelated to the order in the
 /// batches, so each series would otherwise wait for memory several times in a row.
 fn prefetch(result: &SelectResult, ranks: Range<usize>) {
-    let mut all: SmallVec<[_; 2 * PREFETCH_SERIES]> = SmallVec::new();
+    let mut all: SmallVec<_, { 2 * PREFETCH_SERIES }> = SmallVec::new();
     for rank in ranks {
         for (batch, series) in result.raw.get(rank) {
             let columns = result.batches[*batch as usize].columns();

@@ -54,7 +54,7 @@ impl Lease {
     /// Releases `bytes`, or the whole lease if it is smaller.
     pub fn shrink(&self, bytes: u64) {
         let subtract = |held: u64| Some(held.saturating_sub(bytes));
-        let held = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
+        let held = self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
         self.pool.release(bytes.min(held.unwrap_or(0)));
     }
 

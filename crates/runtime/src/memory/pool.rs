@@ -204,7 +204,7 @@ impl MemoryPool {
         let deciding = parent.as_ref().filter(|_| *is_fair || *guaranteed > 0);
         let free = deciding.map_or(u64::MAX, Self::free);
         let add = |used: u64| used.checked_add(bytes).filter(|n| *n <= self.capacity(used, free));
-        if let Err(used) = used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add) {
+        if let Err(used) = used.try_update(Ordering::Relaxed, Ordering::Relaxed, add) {
             let capacity = self.capacity(used, free);
             // If other tenants hold the rest, the setting of the parent is the one to raise.
             let cause = deciding.filter(|_| *is_fair && capacity < limit.bytes).unwrap_or(self);

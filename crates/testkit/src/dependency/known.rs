@@ -12,12 +12,11 @@ const WITH_SLOTH: &str = "install Go (https://go.dev/dl), then run `tests/instal
 const WITH_GO_PROXY: &str = "install Go (https://go.dev/dl) and allow access to a module proxy";
 const WITH_MICROMAMBA: &str =
     "install micromamba (https://mamba.readthedocs.io), then run `make test-deps`";
-const WITH_NODE: &str = "install Node.js 20 or later, then run `make test-deps`";
+const WITH_NODE: &str = "install Node.js 26 or later, then run `make test-deps`";
 const AS_ROOT: &str = "run the tests as root on Linux, with util-linux, iproute2 and e2fsprogs";
 
-/// Go 1.21 is the first version that can download a newer toolchain.
-const GO: Probe = Probe::run("Go", ">=1.21", &["version"]);
-const NODE_JS: Probe = Probe::version("Node.js", ">=20");
+const GO: Probe = Probe::run("Go", ">=1.27", &["version"]);
+const NODE_JS: Probe = Probe::version("Node.js", ">=26");
 
 /// The oracle in `tests/oracle`, which is built once per test run.
 pub static ORACLE: Dependency = Dependency::new(
@@ -79,7 +78,7 @@ pub static SLOTH: Dependency =
     Dependency::new(&["sloth"], &[Probe::run("Sloth", "~0.16", &["version"])]).remedy(WITH_SLOTH);
 /// The OpenTelemetry Collector in `tests/collector`.
 pub static COLLECTOR: Dependency =
-    Dependency::new(&["collector"], &[Probe::version("the OpenTelemetry Collector", "~0.165")])
+    Dependency::new(&["collector"], &[Probe::version("the OpenTelemetry Collector", "~0.167")])
         .remedy(WITH_GO);
 
 /// SeaweedFS.
@@ -99,8 +98,8 @@ pub static HELM: Dependency =
         .remedy(WITH_MICROMAMBA);
 
 /// Python without additional packages.
-pub static PYTHON: Dependency =
-    Dependency::new(&["python3"], &[Probe::version("Python", "^3.8")]).remedy("install Python 3");
+pub static PYTHON: Dependency = Dependency::new(&["python3"], &[Probe::version("Python", "^3.15")])
+    .remedy("install Python 3.15");
 /// Python with moto, an S3 emulator.
 pub static MOTO: Dependency =
     Dependency::new(&["python3"], &[Probe::python("moto", "~5.2", "moto.server")]);
@@ -123,21 +122,18 @@ pub static PROMETHEUS_CLIENT: Dependency = Dependency::new(
 /// Node.js with Azurite, an Azure Storage emulator.
 pub static AZURITE: Dependency = Dependency::new(
     &["node"],
-    &[NODE_JS, Probe::npm("Azurite", "~3.35", "node/node_modules/azurite")],
+    &[NODE_JS, Probe::npm("Azurite", "~3.38", "node/node_modules/azurite")],
 )
 .remedy(WITH_NODE);
 /// Node.js with the OpenTelemetry SDK.
 pub static OPENTELEMETRY_JS: Dependency = Dependency::new(
     &["node"],
-    &[
-        NODE_JS,
-        Probe::npm("OpenTelemetry", "^2.12", "node/node_modules/@opentelemetry/sdk-metrics"),
-    ],
+    &[NODE_JS, Probe::npm("OpenTelemetry", "^3.2", "node/node_modules/@opentelemetry/sdk-metrics")],
 )
 .remedy(WITH_NODE);
 /// Node.js with the Prometheus plugin of Perses, in `perses/plugin.cjs` in the tools directory.
 pub static PERSES_PLUGIN: Dependency =
-    Dependency::new(&["node"], &[NODE_JS, Probe::npm("the Perses plugin", "~0.53", "perses")])
+    Dependency::new(&["node"], &[NODE_JS, Probe::npm("the Perses plugin", "~0.58", "perses")])
         .remedy(WITH_NODE);
 /// Node.js with Playwright.
 pub static PLAYWRIGHT: Dependency = Dependency::new(

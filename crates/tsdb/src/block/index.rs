@@ -68,7 +68,8 @@ impl Index {
         }
         let at = file.size().saturating_sub(TOC_BYTES);
         let contents = read_ahead::verify_checksum(file.bytes(at, TOC_BYTES)?);
-        let offsets: Option<Vec<u64>> = contents.map(|c| c.chunks_exact(8).map(be64).collect());
+        let offsets: Option<Vec<u64>> =
+            contents.map(|c| c.as_chunks().0.iter().copied().map(u64::from_be_bytes).collect());
         let offsets = offsets
             .ok_or_else(|| file.corrupt(at, "checksum mismatch in the table of contents"))?;
         let (symbols, series) = (offsets[0], offsets[1]);
@@ -194,8 +195,4 @@ fn take_string<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
 
 fn be32(bytes: &[u8]) -> u32 {
     bytes.iter().take(4).fold(0, |n, byte| n << 8 | u32::from(*byte))
-}
-
-fn be64(bytes: &[u8]) -> u64 {
-    bytes.iter().take(8).fold(0, |n, byte| n << 8 | u64::from(*byte))
 }

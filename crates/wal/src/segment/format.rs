@@ -275,10 +275,10 @@ impl StateRow {
 
     /// Decodes all rows of a state record's payload.
     pub(crate) fn decode_all(payload: &[u8]) -> Vec<Self> {
-        payload.chunks_exact(STATE_ROW).filter_map(Self::decode).collect()
+        payload.as_chunks().0.iter().filter_map(Self::decode).collect()
     }
 
-    fn decode(row: &[u8]) -> Option<Self> {
+    fn decode(row: &[u8; STATE_ROW]) -> Option<Self> {
         Some(Self {
             partition: u32_at(row, 0)?,
             last: position_at(row, 8)?,

@@ -20,7 +20,7 @@ pub struct Sample<T> {
 
 /// Float or histogram samples in the order in which they were sent.
 #[derive(Clone, Debug)]
-pub struct Samples<T>(SmallVec<[Sample<T>; 1]>);
+pub struct Samples<T>(SmallVec<Sample<T>, 1>);
 
 impl<T> Samples<T> {
     /// Creates an empty list with capacity for `n` samples.
@@ -65,7 +65,7 @@ impl<T> Deref for Samples<T> {
 
 impl<T> IntoIterator for Samples<T> {
     type Item = Sample<T>;
-    type IntoIter = smallvec::IntoIter<[Sample<T>; 1]>;
+    type IntoIter = smallvec::IntoIter<Sample<T>, 1>;
 
     fn into_iter(self) -> Self::IntoIter {
         self.0.into_iter()

@@ -116,6 +116,7 @@ impl Node {
         self.try_start().await.unwrap()
     }
 
+    #[expect(clippy::result_large_err, reason = "tests match on the error")]
     pub async fn try_start(&self) -> Result<RunningIngester, IngesterError> {
         let (shutdown, registry) = (Shutdown::new(), Registry::new());
         let deps = Deps {

@@ -27,7 +27,7 @@ impl Scenario {
             let length = [0, 20_000, 3 * MINUTE, 70 * MINUTE][random.random_range(0..4)];
             // Only short losses affect a single queue, because a full queue blocks the other queues.
             let queue = random.random_range(0..queues);
-            let queue = Some(queue).filter(|_| length < CONTEXT_MS && random.random_bool(0.5));
+            let queue = (length < CONTEXT_MS && random.random_bool(0.5)).then_some(queue);
             losses.push((TimeRange::new(start, start + length), queue));
         }
         let lags: Vec<i64> = (0..queues).map(|_| random.random_range(0..2 * MINUTE)).collect();

@@ -96,7 +96,7 @@ async fn run_client(
     responses: Arc<Responses>,
 ) {
     let http = http::builder().timeout(REQUEST_TIMEOUT).build().expect("build a client");
-    for round in 0.. {
+    for round in 0..=usize::MAX {
         let next = Instant::now() + MIN_REQUEST_INTERVAL;
         let (number, time_ms) = (round * count + client, SystemClock.now_ms());
         let url = &urls[(round + client) % urls.len()];
