@@ -283,7 +283,9 @@ fn azure(container: &str, config: &BucketConfig, retry: RetryConfig) -> Result<S
 }
 
 fn gcs(bucket: &str, config: &BucketConfig, retry: RetryConfig) -> Result<Store, String> {
+    // Varve deletes one object at a time, and proxies and emulators may lack the batch API.
     let builder = GoogleCloudStorageBuilder::new()
+        .with_disable_bulk_delete(true)
         .with_client_options(default_client_options())
         .with_http_connector(connector(config));
     let set =
