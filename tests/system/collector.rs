@@ -20,6 +20,9 @@ use crate::otlp::series;
 const REMOTE_WRITE_TENANT: &str = "/tenant/written";
 /// Labels that the Collector adds only to remote write series.
 const SCOPE_LABELS: &str = ",'otel_scope_name':'lib','otel_scope_version':'1.2'";
+/// Labels that the Collector adds to `target_info` only for remote write.
+const SERVICE_LABELS: &str =
+    ",'service_instance_id':'pod-1','service_name':'cart','service_namespace':'shop'";
 
 struct Collector {
     process: Process,
@@ -131,7 +134,9 @@ fn collector_otlp_and_remote_write_produce_the_same_series() {
         {"name": "wait", "unit": "s", "exponentialHistogram": {"aggregationTemporality": cumulative,
             "dataPoints": [exponential(0)]}},
     ]));
-    for (tenant, scope) in [("", ""), (REMOTE_WRITE_TENANT, SCOPE_LABELS)] {
+    for (tenant, scope, service) in
+        [("", "", ""), (REMOTE_WRITE_TENANT, SCOPE_LABELS, SERVICE_LABELS)]
+    {
         let named = |name: &str, more: &str, value: &str| {
             let labels = format!("'__name__':'{name}','instance':'pod-1','job':'shop/cart'{more}");
             format!("{{{labels}}} {value}")
@@ -150,7 +155,7 @@ fn collector_otlp_and_remote_write_produce_the_same_series() {
             scoped("latency_seconds_count", "'6'"),
             scoped("latency_seconds_sum", "'11'"),
             scoped("size_bytes", "histogram of '8'"),
-            named("target_info", ",'k8s_pod_name':'x'", "'1'"),
+            named("target_info", &format!(",'k8s_pod_name':'x'{service}"), "'1'"),
             scoped("wait_seconds", "histogram of '4'"),
         ];
         let url = varve.url(tenant);

@@ -13,7 +13,7 @@ spec:
   # Run one replica, because delta_to_cumulative must see all points of a series.
   replicas: 1
   # The Operator's default image does not include delta_to_cumulative.
-  image: ghcr.io/open-telemetry/opentelemetry-collector-releases/opentelemetry-collector-k8s:0.165.0
+  image: ghcr.io/open-telemetry/opentelemetry-collector-releases/opentelemetry-collector-k8s:0.167.0
   resources:
     limits: {memory: 512Mi}
   config:
@@ -32,13 +32,13 @@ spec:
           # Use the same value as in the externalLabels of this cluster's Prometheus. Varve turns
           # the attribute into a label if the tenant's otlp.promote_resource_attributes lists it.
           - {key: cluster, value: eu-1, action: upsert}
-      batch: {}
     exporters:
       otlp_http:
         endpoint: http://varve.monitoring.svc:9009
+        sending_queue: {sizer: items, queue_size: 500000, batch: {flush_timeout: 1s}}
     service:
       pipelines:
         metrics:
           receivers: [otlp]
-          processors: [memory_limiter, delta_to_cumulative, resource, batch]
+          processors: [memory_limiter, delta_to_cumulative, resource]
           exporters: [otlp_http]
