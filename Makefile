@@ -36,7 +36,7 @@ test-deps: ## Install the external programs that the tests use into ~/.cache/var
 	bash tests/install-deps.sh
 
 oracle: ## Build the test oracle: Prometheus' engine, storage and API
-	CGO_ENABLED=0 go -C tests/oracle build -p 2 -o ../../target/debug/deps/oracle .
+	CGO_ENABLED=0 go -C tests/oracle build -p 2 -o ../../target/debug/oracle .
 
 reference: ## Regenerate the configuration, CLI, HTTP API and metrics pages, and the chart's schema
 	VARVE_BLESS=1 bash tests/run.sh quick,system ::reference::

@@ -171,10 +171,12 @@ pub static UMOUNT: Dependency =
 pub static MKFS_EXT4: Dependency =
     Dependency::new(&["mkfs.ext4"], &[Probe::run("mkfs.ext4", ">=1.43", &["-V"])]).remedy(AS_ROOT);
 
-/// Builds the oracle next to the test program. The toolchain and all modules are available at this
-/// point, so an error is a bug in the oracle and fails the test.
+/// Builds the oracle in the directory of the Cargo profile, which all test programs share. The
+/// toolchain and all modules are available at this point, so an error is a bug in the oracle.
 fn build_oracle(go: Program) -> Program {
-    let path = std::env::current_exe().expect("locate the test program").with_file_name("oracle");
+    let program = std::env::current_exe().expect("locate the test program");
+    let build_dir = program.ancestors().find(|dir| dir.ends_with("build"));
+    let path = build_dir.unwrap_or(&program).with_file_name("oracle");
     let mut build = go.command();
     build.args(["-C", ORACLE_SOURCE, "build", "-p", "2", "-o"]).arg(&path);
     assert!(build.status().is_ok_and(|status| status.success()), "failed to build the oracle");
