@@ -61,16 +61,6 @@ thread_local! {
     static LAST_EPOCH: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Disables transparent huge pages for this process.
-///
-/// mimalloc requests huge pages, and a huge page is fully resident as soon as one byte of it is
-/// used. In measurements after a seal, huge pages wasted a quarter of the memory. Old kernels do
-/// not support this call, and the failure is ignored.
-pub(crate) fn disable_huge_pages() {
-    #[cfg(target_os = "linux")]
-    let _ = nix::sys::prctl::set_thp_disable(true);
-}
-
 /// Starts the thread that releases free memory while the process is near its memory limit. A task
 /// would not run on time when the runtime is overloaded.
 fn spawn_pressure_monitor() -> std::io::Result<()> {

@@ -27,7 +27,6 @@ pub use run::{JoinedNode, Node, NodeDeps, OpenNode, RunningNode, ServiceSlots};
 /// Executes the command line of this process.
 #[expect(clippy::print_stderr, reason = "prints the error of a failed command")]
 pub fn main() -> ExitCode {
-    allocator::disable_huge_pages();
     files::raise_limit();
     match environment::parse::<cli::Cli>().execute() {
         Ok(()) => ExitCode::SUCCESS,
