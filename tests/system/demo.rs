@@ -116,12 +116,17 @@ fn demo_has_data_for_every_page() {
         call("admin/queries", &[]).to_string().contains("quantile_over_time").then_some(())
     });
     // The client times out, and the thread of its query outlives the server.
-    let failpoint = "query.between-pin-and-heads=sleep(8000)";
-    std::fs::write(dir.path().join("failpoints"), failpoint).expect("write the failpoints");
+    let set_failpoint = |action: &str| {
+        let failpoint = format!("query.between-pin-and-heads={action}");
+        std::fs::write(dir.path().join("failpoints"), failpoint).expect("write the failpoints");
+    };
+    set_failpoint("sleep(8000)");
     wait_for("a query times out", TIMEOUT, || {
         let client = Client::new("anonymous", Duration::from_secs(1));
         (client.get(&format!("{url}/api/v1/query"), &[("query", "up")]).status == 0).then_some(())
     });
+    // The queries of the rules would otherwise block all threads again, and delay the signal.
+    set_failpoint("off");
     assert_stops_without_leaving_files(demo, dir.path(), "HUP");
     assert_ne!(endless.join().expect("join the client"), 200);
 }
