@@ -52,7 +52,7 @@ impl Rule {
     }
 
     /// Returns the rule for a range query. `resolution` is the window of downsampled data in
-    /// milliseconds, or 0. A range with few points cannot show what is noise, and must match exactly.
+    /// milliseconds, or 0. A range with too few points to estimate the noise must match exactly.
     pub(super) fn new(query: &str, range: Range, tolerance: Option<f64>, resolution: i64) -> Self {
         if range.points() < MIN_OBSERVATIONS || range.end - range.start < MIN_RANGE_MS {
             return Self::exact(tolerance);

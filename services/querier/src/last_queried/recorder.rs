@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flood_of_selectors_ends_only_the_observation_of_its_own_tenant() {
+    fn too_many_selectors_end_only_the_observation_of_their_tenant() {
         let [noisy, quiet] = ["noisy", "quiet"].map(|name| TenantId::new(name).unwrap());
         let mut recorder = Recorder::new(1, Some(Vec::new()));
         for n in 0..1000 {
