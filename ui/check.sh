@@ -1,6 +1,6 @@
 #!/bin/sh
-# Checks the formatting and types of the UI sources, and that ui/dist is up to date and within
-# its size limit.
+# Checks the formatting and types of the UI sources, runs their unit tests, and checks that ui/dist
+# is up to date and within its size limit.
 # Run `make ui` to rebuild ui/dist.
 set -eu
 cd "$(dirname "$0")"
@@ -8,6 +8,7 @@ fresh=$(mktemp -d)
 trap 'rm -rf "$fresh"' EXIT
 npm ci --silent
 npm run --silent check
+npm run --silent test
 OUT=$fresh npm run --silent build
 for file in app.js app.css licenses.txt; do
     cmp "$fresh/$file" "dist/$file" || {

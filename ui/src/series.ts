@@ -3,7 +3,7 @@
 
 import { call, every } from "./api";
 import { segmentedControl, dropdown, filter, h, hasSelection, show, type Child } from "./dom";
-import { age, bytes, dateTime, long, short, formatDuration } from "./format";
+import { age, bytes, dateTime, long, short, formatDuration, plural } from "./format";
 import { errorMessage, meter, stat, table, type Column } from "./components";
 import { fetchLimits } from "./limits-snippet";
 import { relabeling } from "./relabeling";
@@ -31,6 +31,8 @@ interface Usage {
   queriesTrackedSinceMs: number | null;
   /** The reasons why the listed metrics may be in use. Only a list of unused metrics has this field. */
   caveats?: string[];
+  /** The selectors without an exact metric name that keep metrics off a list of unused metrics. */
+  broadSelectors?: { selector: string; metrics: number }[];
 }
 
 const VIEWS = [
@@ -352,6 +354,14 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
         response.warnings.map((text) => h("p", { class: "warning" }, text)),
         (usage.caveats ?? []).map((text) =>
           h("p", { class: "warning" }, `These metrics may be in use, so no rule is generated: ${text}.`),
+        ),
+        (usage.broadSelectors ?? []).map(({ selector, metrics }) =>
+          h(
+            "p",
+            { class: "muted" },
+            h("code", null, selector),
+            ` has no exact metric name, and keeps ${plural(metrics, "metric")} off this list.`,
+          ),
         ),
       );
       draw();
