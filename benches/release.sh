@@ -11,9 +11,9 @@
 set -euo pipefail
 
 all=(
-  write write-series write-connections ha-pair replicas lifecycle freshness
+  write write-series write-connections ha-pair replicas replicas-real-time lifecycle freshness
   bytes memory memory-million
-  recent recent-shipped recent-million queries history rules alerts slos clusters bucket labels
+  recent recent-shipped recent-million queries history grafana rules alerts slos clusters bucket labels
   wide wide-unshared wide-histograms
   cancellation restart outage consensus
   fleet-writes fleet-queries fleet-compaction fleet-series fleet-count
@@ -30,6 +30,7 @@ run() { # BENCHMARK
     write-connections) cost --servers varve,victoria --connections 16 write --series 20000,100000 --samples 16000000 ;;
     ha-pair) cost --servers varve write --ha-pair --series 100000 --samples 10000000 ;;
     replicas) cost replicas --scrapes 60 "${thanos[@]}" --cortex "$peers/cortex" ;;
+    replicas-real-time) cost replicas --real-time --series 300000 --scrapes 12 "${thanos[@]}" ;;
     freshness) cost freshness --seconds 20 ;;
     bytes) cost bytes --series 4000 ${VARVE_SCRAPE_DATA:+--recorded "$VARVE_SCRAPE_DATA"} ;;
     memory) cost memory --series 100000 --interval 60 --rate 130000 ;;
@@ -39,14 +40,15 @@ run() { # BENCHMARK
     queries) cost queries --series 20000 ;;
     wide-*) cost wide --data "${1#wide-}" ;;
     history) cost history "${thanos[@]}" ;;
+    grafana) cost history --parts grafana ;;
     rules) cost rules --minutes 2 --idle 1 ;;
     slos) cost slos --sloth "${VARVE_TOOLS:-$HOME/.cache/varve-tools}/bin/sloth" ;;
     clusters) cost clusters "${thanos[@]}" ;;
     fleet-queries) cost fleet-queries --series 20000 ;;
     fleet-series) cost --servers varve,victoria fleet-series ;;
     # Release 0.2.0 refuses series in these scenarios, so the baseline is omitted.
-    capacity-churn | capacity-rollout | capacity-cluster) baseline='' cost --servers varve capacity "${1#capacity-}" ;;
-    capacity-*) cost --servers varve capacity "${1#capacity-}" ;;
+    capacity-churn | capacity-rollout | capacity-cluster) baseline='' cost capacity "${1#capacity-}" ;;
+    capacity-*) cost capacity "${1#capacity-}" ;;
     dashboard) cost dashboard --browser ;;
     # Cargo builds these benchmarks from the working tree, so they do not use VARVE_BINARY.
     chunk | rollup) record cargo bench -q --profile dist -p varve-benches --bench "$1" ;;

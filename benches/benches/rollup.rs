@@ -12,10 +12,8 @@ use ulid::Ulid;
 use varve_benches::scrape;
 use varve_block::{BlockSpec, BlockWriter, FinishedBlock, block_order};
 use varve_model::rollup::{Resolution, Rollup};
-use varve_model::{FloatSamples, HistogramSamples, Labels, TenantId, TimeRange, WINDOW_MS};
+use varve_model::{HistogramSamples, Labels, TenantId, TimeRange, WINDOW_MS};
 
-/// The scrape interval of the recording. It is stretched to `STRETCHED_INTERVAL_MS`.
-const RECORDED_INTERVAL_MS: i64 = 1_000;
 const STRETCHED_INTERVAL_MS: i64 = 30_000;
 const DAY: TimeRange = TimeRange { start: 0, end: 12 * WINDOW_MS };
 
@@ -24,12 +22,11 @@ const DAY: TimeRange = TimeRange { start: 0, end: 12 * WINDOW_MS };
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let recorded = scrape::load()?;
-    let first = recorded.iter().filter_map(|r| r.samples.times.first()).min();
-    let first = first.copied().unwrap_or_default();
+    let mut recorded = scrape::load()?;
+    scrape::stretch(&mut recorded, STRETCHED_INTERVAL_MS);
     let mut series = Vec::new();
-    for r in &recorded {
-        series.push((Labels::from_pairs(r.labels())?, stretch(&r.samples, first)));
+    for r in recorded {
+        series.push((Labels::from_pairs(r.labels())?, r.samples));
     }
     series.sort_by(|a, b| block_order(&a.0, &b.0));
 
@@ -53,15 +50,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
     print(&blocks);
     Ok(())
-}
-
-/// Stretches samples to the longer scrape interval, preserving the jitter of each timestamp.
-fn stretch(samples: &FloatSamples, first: i64) -> FloatSamples {
-    let time = |t: &i64| {
-        let scrape = (t - first + RECORDED_INTERVAL_MS / 2).div_euclid(RECORDED_INTERVAL_MS);
-        t - first + RECORDED_INTERVAL_MS + scrape * (STRETCHED_INTERVAL_MS - RECORDED_INTERVAL_MS)
-    };
-    FloatSamples { times: samples.times.iter().map(time).collect(), ..samples.clone() }
 }
 
 fn print(blocks: &[FinishedBlock]) {

@@ -10,6 +10,9 @@ use std::process::Command;
 
 use varve_model::FloatSamples;
 
+/// The scrape interval of a recording.
+const INTERVAL_MS: i64 = 1_000;
+
 /// One recorded series.
 #[derive(Debug)]
 pub struct RecordedSeries {
@@ -33,6 +36,17 @@ impl RecordedSeries {
             rest = next;
         }
         labels
+    }
+}
+
+/// Moves the scrapes `interval_ms` apart, and preserves the jitter of each timestamp. The first
+/// scrape is then one second after the Unix epoch.
+pub fn stretch(all: &mut [RecordedSeries], interval_ms: i64) {
+    let first = all.iter().filter_map(|series| series.samples.times.first()).min();
+    let first = first.copied().unwrap_or_default();
+    for time in all.iter_mut().flat_map(|series| &mut series.samples.times) {
+        let scrape = (*time - first + INTERVAL_MS / 2).div_euclid(INTERVAL_MS);
+        *time += INTERVAL_MS - first + scrape * (interval_ms - INTERVAL_MS);
     }
 }
 

@@ -134,7 +134,7 @@ fn main() -> io::Result<()> {
         Benchmark::Dashboard(params) => refresh::run(builds, params),
         Benchmark::Cancellation => cancellation::run(builds),
         Benchmark::Containers(params) => containers::run(builds, &params),
-        Benchmark::Capacity(params) => capacity::run(builds, params),
+        Benchmark::Capacity(params) => capacity::run(all, params),
         Benchmark::FleetWrites(params) => fleet::writes::run(builds, params),
         Benchmark::FleetQueries(params) => fleet::queries::run(builds, params),
         Benchmark::FleetCompaction(params) => fleet::compaction::run(builds, params),

@@ -75,6 +75,9 @@ struct Flags {
     /// Send only every n-th recorded scrape of each target.
     #[arg(long, default_value_t = 1)]
     thin: usize,
+    /// Send the recorded scrapes this many seconds apart, instead of one second.
+    #[arg(long, requires = "recorded")]
+    stretch: Option<u32>,
     /// Additional request header, as `Name: value`. Can be repeated.
     #[arg(long)]
     header: Vec<String>,
@@ -149,7 +152,10 @@ fn feeds(flags: &Flags) -> io::Result<(Vec<Box<dyn Feed>>, i64)> {
         }
     };
     if let Some(path) = &flags.recorded {
-        let all = scrape::read(path)?;
+        let mut all = scrape::read(path)?;
+        if let Some(seconds) = flags.stretch {
+            scrape::stretch(&mut all, i64::from(seconds) * 1000);
+        }
         let start = start(recorded::length_ms(&all))?;
         return Ok((recorded::feeds(&all, flags.thin, start, flags.samples_per_request), start));
     }

@@ -169,15 +169,11 @@ impl Bench {
 
     /// Returns the setup of a server that receives samples faster than real time.
     ///
-    /// Varve has one partition, and builds blocks only on request. Otherwise, it would split the
-    /// samples into unrealistically small blocks.
+    /// Varve builds blocks only on request. Otherwise, it would split the samples into
+    /// unrealistically small blocks.
     pub fn setup(&self, kind: Kind, name: &str) -> Setup {
-        let config = json!({
-            "cluster": {"partitions": 1},
-            "ingester": {"cut_delay": "720h", "shipped_retention": "300s"},
-        });
-        let setup = self.default_setup(kind, name).with(config);
-        setup.with_seal_interval(self.seal_seconds).with_limits(json!({"partitions": 65536}))
+        let config = json!({"ingester": {"cut_delay": "720h", "shipped_retention": "300s"}});
+        self.default_setup(kind, name).with(config).with_seal_interval(self.seal_seconds)
     }
 
     /// Returns the end of the dataset `name` in Unix milliseconds. The first run saves `end_ms`, and

@@ -15,6 +15,7 @@ pub mod alerts;
 pub mod backup;
 pub mod bench;
 pub mod block_copies;
+mod blocks;
 pub mod bucket;
 pub mod bucket_server;
 pub mod bytes;

@@ -14,7 +14,7 @@ use super::bench::Bench;
 use super::figures::{self, Figures};
 use super::nodes::Nodes;
 use super::process::{Process, empty_dir, memory, wait_until_ready};
-use super::setup::{Kind, Setup};
+use super::setup::Kind;
 
 /// Time for ready nodes to discover each other before the load starts.
 const DISCOVERY_DELAY: Duration = Duration::from_secs(8);
@@ -28,6 +28,9 @@ pub struct Params {
     /// Number of samples per series.
     #[arg(long, default_value_t = 120)]
     pub scrapes: u32,
+    /// Send one scrape every 15 s, and leave all of Varve's settings at their defaults.
+    #[arg(long)]
+    pub real_time: bool,
 }
 
 /// Returns the command for one node of a peer, given its binary, its ports and all nodes' ports.
@@ -46,22 +49,24 @@ struct Ports {
 /// Fails if a server fails or refuses samples.
 pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
     let mut report = bench.report("cost-replicas", "Cost of three replicas");
+    let (pace, seal_seconds) = match params.real_time {
+        true => ("in real time, at a 15 s interval", 600),
+        false => ("as fast as it accepts them", bench.seal_seconds),
+    };
     report.notes = vec![format!(
-        "The load is {} scrapes of {} Kubernetes-like series, sent to the first node as fast as \
-         it accepts them. Every node has a replica of every series. CPU time and memory (RSS at \
+        "The load is {} scrapes of {} Kubernetes-like series, sent to the first node {pace}. \
+         Every node has a replica of every series. CPU time and memory (RSS at \
          the end) are totals over all nodes and exclude the client. No node has built a block \
          yet. Traffic between nodes is all loopback traffic minus the client's request bodies. \
-         Varve acknowledges after fdatasync on a majority and seals every {} s. The peers \
+         Varve acknowledges after fdatasync on a majority and seals every {seal_seconds} s. The peers \
          acknowledge before they sync.",
-        params.scrapes, params.series, bench.seal_seconds
+        params.scrapes, params.series
     )];
     let mut columns = Vec::new();
     for kind in &bench.servers {
-        columns
-            .push((kind.name(), measure_varve(bench, params, bench.setup(*kind, "replicas"), 3)?));
+        columns.push((kind.name(), measure_varve(bench, params, *kind, 3)?));
     }
-    let single = bench.setup(Kind::Varve, "replicas");
-    columns.push(("Varve, one node", measure_varve(bench, params, single, 1)?));
+    columns.push(("Varve, one node", measure_varve(bench, params, Kind::Varve, 1)?));
     if let Some(program) = &bench.thanos {
         let (nodes, all) = start_peer(bench, program, thanos, "/-/ready")?;
         let url = format!("http://127.0.0.1:{}/api/v1/receive", all[0].extra);
@@ -75,9 +80,9 @@ pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
     figures::write(bench, report, &columns)
 }
 
-fn measure_varve(bench: &Bench, params: Params, setup: Setup, count: usize) -> io::Result<Figures> {
-    let partitions = json!({"cluster": null, "limits": null});
-    let nodes = Nodes::start(&setup.with(partitions), count)?;
+fn measure_varve(bench: &Bench, params: Params, kind: Kind, count: usize) -> io::Result<Figures> {
+    let setup = if params.real_time { Bench::default_setup } else { Bench::setup };
+    let nodes = Nodes::start(&setup(bench, kind, "replicas"), count)?;
     let processes: Vec<&Process> = nodes.all.iter().map(|node| &node.process).collect();
     measure(bench, params, &processes, &nodes.all[0].write_url())
 }
@@ -108,7 +113,11 @@ fn start_peer(
 fn measure(bench: &Bench, params: Params, nodes: &[&Process], url: &str) -> io::Result<Figures> {
     let cpu = || nodes.iter().map(|node| node.cpu().as_secs_f64()).sum::<f64>();
     let (cpu_before, bytes_before) = (cpu(), loopback_bytes()?);
-    let flags = [format!("--series={}", params.series), format!("--scrapes={}", params.scrapes)];
+    let flags = [
+        format!("--series={}", params.series),
+        format!("--scrapes={}", params.scrapes),
+        format!("--speed={}", if params.real_time { "1" } else { "fast" }),
+    ];
     let load = Bench::wait_for_load(bench.start_load(url, &flags)?)?;
     // Let the third replica catch up.
     sleep(Duration::from_secs(1));
@@ -119,6 +128,7 @@ fn measure(bench: &Bench, params: Params, nodes: &[&Process], url: &str) -> io::
     figures.add("CPU per million samples (s)", (cpu() - cpu_before) / samples * 1e6);
     figures.add("Memory per series (B)", resident as f64 / f64::from(params.series));
     figures.add("Traffic between nodes per sample (B)", traffic / samples);
+    figures.add("Write p99 (s)", load.number("request_seconds_p99"));
     Ok(figures)
 }
 

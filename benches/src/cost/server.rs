@@ -18,6 +18,9 @@ use super::process::{Process, dir_size, empty_dir};
 use super::setup::{Kind, Setup};
 use crate::load::http::{Connection, Response};
 
+/// Maximum number of compactor runs until a run creates no blocks.
+const MAX_COMPACTOR_RUNS: usize = 10;
+
 /// A running server.
 #[derive(Debug)]
 pub struct Server {
@@ -197,6 +200,20 @@ impl Server {
                 self.wait_for_merges()
             }
         }
+    }
+
+    /// Runs Varve's compactor until no work remains.
+    ///
+    /// # Errors
+    /// Fails if a request fails, or if every run creates blocks.
+    pub fn compact(&self) -> io::Result<()> {
+        // A run can leave work for the next run, such as merging the blocks that it created.
+        for _ in 0..MAX_COMPACTOR_RUNS {
+            if !self.post("/api/v1/admin/compact")?.body.contains("\"created\":[\"") {
+                return Ok(());
+            }
+        }
+        Err(io::Error::other(format!("compaction continues after {MAX_COMPACTOR_RUNS} runs")))
     }
 
     /// Waits for VictoriaMetrics' forced merges, which continue after the request returns.

@@ -53,7 +53,7 @@ pub struct Params {
     pub series: Option<u32>,
 }
 
-/// Measures each build and writes the report.
+/// Measures each build, and VictoriaMetrics in the scenarios with one node. Writes the report.
 ///
 /// # Errors
 /// Fails if a cgroup cannot be created, a node is killed, or shipping or compaction fails. Also fails
@@ -62,12 +62,14 @@ pub fn run(bench: &Bench, params: Params) -> io::Result<()> {
     let mut workload = params.scenario.workload();
     workload.series = params.series.unwrap_or(workload.series);
     let Workload { name, nodes, memory_mib, series, churn, minutes, speed, .. } = workload;
+    let bench = &bench.only(|kind| kind.is_varve() || (kind == Kind::Victoria && nodes == 1));
     let mut report = bench.report(&format!("capacity-{name}"), "Capacity within a memory limit");
     report.notes.push(format!(
         "{nodes} node(s) with {memory_mib} MiB each receive {minutes} scrapes of {series} series at \
          60 s from {}, at {speed} times real time. {:.0}% of the pods are replaced per hour. Settings \
          are the defaults, except that the storage timers follow the speed. All samples are shipped \
-         at the minutes {:?}, and the last shipment is followed by a compaction.",
+         at the minutes {:?}, and the last shipment is followed by a compaction. Only \
+         Varve evaluates rules, ships and syncs a WAL.",
         if workload.is_ha_pair { "an HA pair" } else { "one sender" },
         churn * 100.0,
         workload.shipments,
@@ -85,7 +87,9 @@ fn measure(bench: &Bench, kind: Kind, workload: &Workload) -> io::Result<Figures
     let (load, storage, steady_cpu, panels) = scope(|threads| {
         let (server, load) = (&nodes.all[0], threads.spawn(|| LoadSummary::wait_for(load)));
         let storage = threads.spawn(|| {
-            ship_and_compact(server, workload, started)?;
+            if kind.is_varve() {
+                ship_and_compact(server, workload, started)?;
+            }
             let lost = nodes.all.last().filter(|_| workload.loses_node);
             io::Result::Ok(lost.map(|node| lose_node(node, started)))
         });
@@ -149,7 +153,10 @@ fn start_nodes(bench: &Bench, kind: Kind, workload: &Workload) -> io::Result<Nod
             .ok_or_else(|| io::Error::other("failed to create a memory cgroup: run as root"))?;
         nodes.add(|setup| Ok(Setup { container: Some(Arc::new(container)), ..setup }))?;
     }
-    nodes.wait_for_convergence(0).map(|()| nodes)
+    if kind.is_varve() {
+        nodes.wait_for_convergence(0)?;
+    }
+    Ok(nodes)
 }
 
 /// Returns the CPU seconds of all nodes in the last minute before the first shipment or the end.

@@ -23,8 +23,6 @@ use crate::load::protobuf;
 const SENDERS: usize = 2;
 /// Uncompressed size at which a write request is sent.
 const REQUEST_BYTES: usize = 4 << 20;
-/// Maximum number of compactor runs until a run creates no blocks.
-const MAX_COMPACTOR_RUNS: usize = 10;
 
 /// Returns a setup in which the server retains and serves data of any age, without results caches.
 pub(super) fn setup(bench: &Bench, kind: Kind, name: &str) -> Setup {
@@ -92,13 +90,8 @@ fn populate_and_compact(bench: &Bench, data: &Dataset, setup: Setup) -> io::Resu
 /// Runs a compactor on the data of a stopped Varve server until no work remains.
 pub(in crate::cost) fn compact(setup: &Setup) -> io::Result<()> {
     let server = Server::open(setup.clone().with_roles("compactor"))?;
-    // A run can leave work for the next run, such as merging the blocks that it created.
-    for _ in 0..MAX_COMPACTOR_RUNS {
-        if !server.post("/api/v1/admin/compact")?.body.contains("\"created\":[\"") {
-            return server.stop();
-        }
-    }
-    Err(io::Error::other(format!("compaction continues after {MAX_COMPACTOR_RUNS} runs")))
+    server.compact()?;
+    server.stop()
 }
 
 /// Returns the setup of a server that is ready to serve the dataset. Varve has compacted it.

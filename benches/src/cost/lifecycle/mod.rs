@@ -2,11 +2,10 @@
 //! the write path.
 //!
 //! ```text
-//! workload ─▶ writer ─┬▶ varve ◀─ seals, blocks
+//! workload ─▶ writer ─┬▶ varve ◀─ seals
 //!                     └▶ victoria
 //! ```
 
-mod blocks;
 mod seals;
 mod varve;
 mod victoria;

@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use super::blocks;
 use super::seals::SealTimer;
 use super::workload::{Part, Workload};
 use super::writer::Writer;
 use super::{COMPACTION_CPU, CPU, FETCHED, INGEST_CPU, PEAK_MEMORY, RESTART_TIME, STORED, ensure};
 use crate::cost::bench::{Bench, log_progress};
+use crate::cost::blocks;
 use crate::cost::figures::Figures;
 use crate::cost::nodes::Nodes;
 use crate::cost::restart;

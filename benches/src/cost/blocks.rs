@@ -5,8 +5,8 @@ use std::io;
 
 use serde_json::Value;
 
+use super::server::Server;
 use crate::clock::HOUR_MS;
-use crate::cost::server::Server;
 
 /// The totals of the blocks of one resolution.
 #[derive(Debug, Default)]
