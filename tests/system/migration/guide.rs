@@ -200,8 +200,8 @@ fn no_step_of_the_guide_changes_a_graph() {
         value(&format!("min(min_over_time({DAYS_WITH_DATA}[1h]))"))
     });
     assert!(days > 0.99, "the first result covers {days} days");
-    let all_match = ["12 queries: 12 match"];
-    operator.run(&all_match);
+    let no_faults = ["12 queries: ", " 0 differ, 0 have no data", " 0 are invalid"];
+    operator.run(&no_faults);
     let grafana = operator.url("/url", "Bearer");
     let bounds = [(&history.hourly, HOUR), (&history.five_minutes, 5)]
         .map(|(minutes, window)| Bounds::new(&thanos, original.url(), minutes, window));
@@ -219,14 +219,14 @@ fn no_step_of_the_guide_changes_a_graph() {
         assert!(operator.try_run(command).expect_err(command).contains("12 differ"));
     }
     operator.run(&["samples imported"]);
-    operator.run(&all_match);
+    operator.run(&no_faults);
     check_all();
     operator.run(&[" 1h ", " 5m ", " raw ", "downsampled windows"]);
     check_all();
 
     // Steps 7 and 8: verify the history, and remove Thanos.
-    operator.run(&all_match);
-    operator.run(&all_match);
+    operator.run(&no_faults);
+    operator.run(&no_faults);
     assert_eq!(operator.blocks.next(), None, "the test must use every block");
     operator.config["federation"] = json!({});
     operator.restart();

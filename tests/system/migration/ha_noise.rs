@@ -22,6 +22,8 @@ const PANELS: [&str; 8] = [
     "sum(irate(latency_bucket{le='+Inf'}[5m]))",
     "histogram_quantile(0.9, rate(latency_bucket[$__rate_interval]))",
 ];
+/// Panels in which noise decides whether a series has a point.
+const FILTERED_PANELS: [&str; 3] = ["topk(2, memory)", "memory > 100", "count(memory < 95)"];
 
 /// Returns the factor of a sample given its pod and tick, or `None` if the sample is lost.
 type Fault = fn(usize, usize) -> Option<f64>;
@@ -60,9 +62,13 @@ fn write(url: &str, tenant: &str, offset: usize, job: &str, fault: Fault) {
 fn noise_passes_and_faults_fail() {
     let dir = tempfile::tempdir().expect("create a directory");
     let varve = Varve::new(BINARY, "varve", dir.path()).started();
-    let panels = PANELS.map(|expr| json!({"title": expr, "targets": [{"expr": expr}]}));
-    let dashboard = json!({"title": "Pods", "panels": panels}).to_string();
-    std::fs::write(dir.path().join("pods.json"), dashboard).expect("write a dashboard");
+    let set_panels = |queries: &[&str]| {
+        let panel = |expr: &&str| json!({"title": expr, "targets": [{"expr": expr}]});
+        let dashboard =
+            json!({"title": "Pods", "panels": Vec::from_iter(queries.iter().map(panel))});
+        std::fs::write(dir.path().join("pods.json"), dashboard.to_string())
+            .expect("write a dashboard");
+    };
     let check = |tenant: &str, succeeds: bool, expected: &[&str]| {
         let urls = ["old", tenant].map(|tenant| varve.url(&format!("/tenant/{tenant}")));
         let end = (START_MS + 9 * HOUR as i64 * TICK_MS) / 1000;
@@ -77,7 +83,14 @@ fn noise_passes_and_faults_fail() {
     let (url, healthy): (_, Fault) = (varve.write_url(), |_, _| Some(1.0));
     write(&url, "old", 1, "shop", healthy);
     write(&url, "new", 4, "shop", healthy);
-    check("new", true, &["apart from noise", "8 queries: 8 match"]);
+    write(&url, "short", 4, "shop", |pod, _| (pod != 3).then_some(1.0));
+    set_panels(&FILTERED_PANELS);
+    check("new", true, &["0 differ, 0 have no data"]);
+    check("short", false, &["Series that the new server lacks: 3", r#"pod="3"}"#, ", in memory"]);
+
+    set_panels(&PANELS);
+    // The rates of the almost idle pod cannot rule out a bias.
+    check("new", true, &["apart from noise", "could hide a fault", "0 differ, 0 have no data"]);
     write(&url, "new", 1, "copy", healthy);
     check("new", false, &["Series that only the new server has", "sum(memory): 1 of 1 series"]);
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::findings::Kind;
-use super::noise::{Pair, SEPARATED_OBSERVATIONS, faulty_period, relative};
+use super::noise::{Pair, SEPARATED_OBSERVATIONS, faulty_period, may_hide_bias, relative};
 use super::rule::{NoisyRule, Rule};
 use super::server::Series;
 use super::values::{Line, Points};
@@ -37,6 +37,8 @@ pub(super) struct Difference {
     pub(super) has_common_points: bool,
     /// The number of series with each kind of difference, and the worst of them in descending order.
     pub(super) kinds: BTreeMap<Kind, (usize, Vec<Example>)>,
+    /// Whether only one server has some point, even if noise explains it.
+    has_unmatched_points: bool,
     /// The sum of the common points, by time.
     sums: BTreeMap<i64, Pair>,
     /// The number of series, by time.
@@ -84,11 +86,27 @@ impl Difference {
 
     /// Returns whether the results differ by more than noise.
     pub(super) fn is_fault(&self) -> bool {
-        self.kinds.keys().any(|kind| *kind != Kind::Noise)
+        self.kinds.keys().any(|kind| kind.is_fault())
+    }
+
+    /// Returns whether the results differ, but only in ways that noise explains.
+    pub(super) fn is_noise(&self) -> bool {
+        !self.is_fault() && (self.has_unmatched_points || !self.kinds.is_empty())
+    }
+
+    /// Keeps only the series and periods that the new server lacks in the result of `operand`. No
+    /// panel shows the values of an operand.
+    pub(super) fn into_losses(mut self, operand: &str) -> Self {
+        self.kinds.retain(|kind, _| UNMATCHED[0].contains(kind));
+        for example in self.kinds.values_mut().flat_map(|(_, examples)| examples) {
+            example.description += &format!(", in {operand}");
+        }
+        self
     }
 
     fn compare(&mut self, labels: &str, both: [&Points; 2], rule: Rule) {
         self.series += 1;
+        self.has_unmatched_points |= !both[0].keys().eq(both[1].keys());
         for (side, [series_kind, period_kind]) in UNMATCHED.into_iter().enumerate() {
             both[side].keys().for_each(|time| self.counts.entry(*time).or_default()[side] += 1.0);
             let periods = unmatched_periods(both, side, rule);
@@ -112,7 +130,13 @@ impl Difference {
             Some(fault) => self.add(Kind::Values, fault, labels, both),
             None => {
                 if let Some(noise) = lines[0].describe(0..lines[0].pairs.len()) {
-                    self.add(Kind::Noise, noise, labels, both);
+                    let kind = match rule {
+                        Rule::Noisy(rule) if may_hide_bias(&lines[0].pairs, rule.model) => {
+                            Kind::Inconclusive
+                        }
+                        _ => Kind::Noise,
+                    };
+                    self.add(kind, noise, labels, both);
                 }
             }
         }

@@ -12,11 +12,18 @@ pub(super) enum Kind {
     ExtraSeries,
     ExtraPeriod,
     NotCompared,
+    /// No fault was found, but noise could hide one.
+    Inconclusive,
     Noise,
     Empty,
 }
 
 impl Kind {
+    /// Returns whether a finding of this kind is listed in the terminal and fails its query.
+    pub(super) fn is_fault(self) -> bool {
+        self < Self::Inconclusive
+    }
+
     pub(super) fn heading(self) -> &'static str {
         match self {
             Self::MissingSeries => "Series that the new server lacks",
@@ -25,6 +32,7 @@ impl Kind {
             Self::ExtraSeries => "Series that only the new server has",
             Self::ExtraPeriod => "Periods that only the new server has",
             Self::NotCompared => "Queries that were not compared",
+            Self::Inconclusive => "Queries whose noise could hide a fault",
             Self::Noise => "Queries that match apart from noise",
             Self::Empty => "Queries without data",
         }
@@ -62,13 +70,13 @@ impl Findings {
         self.insert(kind, 0.0, texts, description, String::new());
     }
 
-    /// Adds each kind of difference in a query. Noise is omitted if the query has a fault.
+    /// Adds each kind of difference in a query. Noise is omitted if the query has a more severe kind.
     pub(super) fn add_difference(&mut self, texts: [&str; 2], difference: &Difference) {
-        for (kind, (count, examples)) in &difference.kinds {
+        for (at, (kind, (count, examples))) in difference.kinds.iter().enumerate() {
             let Some(worst) = examples.first() else { continue };
             let (severity, figures) = match kind {
-                Kind::Noise if difference.is_fault() => continue,
-                Kind::Noise => (worst.severity, 1),
+                Kind::Inconclusive | Kind::Noise if at > 0 => continue,
+                Kind::Inconclusive | Kind::Noise => (worst.severity, 1),
                 Kind::MissingSeries | Kind::ExtraSeries => (*count as f64, examples.len()),
                 _ => (worst.severity, examples.len()),
             };
@@ -105,7 +113,7 @@ impl Findings {
         let mut lines = Vec::new();
         for section in self.sections().filter(|section| section[0].kind != Kind::Empty) {
             lines.push(format!("{}: {}", section[0].kind.heading(), section.len()));
-            for one in section.iter().filter(|one| one.kind != Kind::Noise) {
+            for one in section.iter().filter(|one| one.kind.is_fault()) {
                 lines.push(format!("  {}: {}\n      {}", one.title, one.description, one.query));
             }
         }

@@ -4,6 +4,7 @@ mod dashboards;
 mod difference;
 mod findings;
 mod noise;
+mod operands;
 mod overrides;
 mod report;
 mod rule;
@@ -71,12 +72,14 @@ pub struct CompareOptions {
     pub report: Option<PathBuf>,
 }
 
-/// The outcome of one query. Only a match is evidence that the servers have the same data.
+/// The outcome of one query. Only a match shows that the servers have the same data.
 #[derive(Clone, Copy)]
 enum Outcome {
     Match,
     Different,
     Empty,
+    /// The results show no fault, but their noise could hide one.
+    Inconclusive,
     /// Neither server accepts the query, which is not valid PromQL.
     Invalid,
     Unresolved,
@@ -88,7 +91,7 @@ struct Comparison {
     servers: [Server; 2],
     range: Range,
     /// The number of queries with each [`Outcome`].
-    counts: [usize; 6],
+    counts: [usize; 7],
     /// Whether a query with the value has returned data, for each overridden variable in use.
     has_data: BTreeMap<String, bool>,
     findings: Findings,
@@ -100,7 +103,8 @@ struct Comparison {
 /// # Errors
 /// Fails if a server is unreachable, any results differ by more than noise, a valid query could not
 /// be compared, or no query has returned data. Each overridden variable and each sample selector must
-/// have data too. Also fails if the dashboards cannot be read or the report cannot be written.
+/// have data too. An inconclusive query is only reported. Also fails if the dashboards cannot be read
+/// or the report cannot be written.
 pub fn compare(
     options: CompareOptions,
     print: PrintFn,
@@ -137,11 +141,12 @@ pub fn compare(
         comparison.findings.lines().iter().try_for_each(|line| print(line))?;
         let (incomplete, empty_selectors) = result?;
 
-        let [equal, different, empty, invalid, unresolved, failed] = comparison.counts;
+        let [equal, different, empty, inconclusive, invalid, unresolved, failed] =
+            comparison.counts;
         let summary = format!(
             "{} queries: {equal} match, {different} differ, {empty} have no data on either server, \
-             {unresolved} have unresolved variables, {failed} failed on both servers, {invalid} are \
-             invalid",
+             {inconclusive} are inconclusive, {unresolved} have unresolved variables, {failed} failed \
+             on both servers, {invalid} are invalid",
             comparison.counts.iter().sum::<usize>()
         );
         if let Some(path) = &comparison.options.report {
@@ -149,10 +154,16 @@ pub fn compare(
                 .map_err(|error| format!("failed to write {}: {error}", path.display()))?;
         }
         print(&summary)?;
+        if inconclusive > 0 {
+            print(
+                "an inconclusive query shows no fault, but noise could hide one in some of its series; \
+                 --report lists these queries, and a longer --range can decide them",
+            )?;
+        }
         if let Some((name, _)) = comparison.has_data.iter().find(|(_, has_data)| !**has_data) {
             return Err(format!("no query with the variable {name} has data; check --var").into());
         }
-        match (equal, different, unresolved + failed) {
+        match (equal + inconclusive, different, unresolved + failed) {
             (_, 0, _) if incomplete > 0 => Err(format!(
                 "failed to read panels of {incomplete} dashboards; see the errors above"
             )
@@ -251,7 +262,8 @@ impl Comparison {
                 tokio::join!(old.query_range(&sent, range), new.query_range(&sent, range));
             let rule = Rule::new(&sent, range, tolerance, resolution_ms);
             let outcome = self.evaluate([&title, &sent], responses, rule).await?;
-            let has_data = matches!(outcome, Outcome::Match | Outcome::Different);
+            let has_data =
+                matches!(outcome, Outcome::Match | Outcome::Different | Outcome::Inconclusive);
             results.push(QueryResult { source, query, has_data });
         }
         Ok(results)
@@ -300,10 +312,24 @@ impl Comparison {
     ) -> Result<Outcome, CommandError> {
         let (outcome, detail) = match responses {
             (Ok(old), Ok(new)) => {
-                let difference = Difference::between(old, new, &self.options.ignored_labels, rule);
+                let mut difference =
+                    Difference::between(old, new, &self.options.ignored_labels, rule);
+                if difference.is_noise() {
+                    match self.lost_in_operands(query).await {
+                        Ok(lost) => difference = lost.unwrap_or(difference),
+                        Err(reason) => {
+                            self.record(Outcome::Inconclusive, texts, reason);
+                            return Ok(Outcome::Inconclusive);
+                        }
+                    }
+                }
                 let is_fault = difference.is_fault();
                 if is_fault || (difference.has_common_points && self.reads_data(query).await) {
-                    let outcome = if is_fault { Outcome::Different } else { Outcome::Match };
+                    let outcome = match difference.kinds.keys().next() {
+                        None | Some(Kind::Noise) => Outcome::Match,
+                        Some(Kind::Inconclusive) => Outcome::Inconclusive,
+                        Some(_) => Outcome::Different,
+                    };
                     self.counts[outcome as usize] += 1;
                     self.findings.add_difference(texts, &difference);
                     return Ok(outcome);
@@ -334,7 +360,11 @@ impl Comparison {
     /// Records a query whose results were not compared.
     fn record(&mut self, outcome: Outcome, texts: [&str; 2], detail: String) {
         self.counts[outcome as usize] += 1;
-        let kind = if matches!(outcome, Outcome::Empty) { Kind::Empty } else { Kind::NotCompared };
+        let kind = match outcome {
+            Outcome::Empty => Kind::Empty,
+            Outcome::Inconclusive => Kind::Inconclusive,
+            _ => Kind::NotCompared,
+        };
         self.findings.add(kind, texts, detail);
     }
 }

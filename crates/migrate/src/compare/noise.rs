@@ -20,6 +20,8 @@ const NEIGHBORS: usize = 15;
 /// Fraction of the mean of a series below which a value counts as 0. A moving average decays forever,
 /// and the server that scrapes later sees a much lower value each time.
 const NEGLIGIBLE: f64 = 0.01;
+/// Amount by which the smallest bias that must be found exceeds the tolerance.
+const BIAS_MARGIN: f64 = 0.07;
 /// The value that replaces infinity, so that sums stay finite.
 pub(super) const MAX_VALUE: f64 = 1e290;
 
@@ -36,6 +38,17 @@ pub(super) struct NoiseModel {
     pub(super) tolerance: f64,
     /// The tolerance for a constant whole number, such as a count of series.
     pub(super) count_tolerance: f64,
+    /// Whether the values derive from rates. Each server then has the higher value equally often.
+    /// This does not hold for a gauge that rises slowly and falls quickly.
+    pub(super) is_rate: bool,
+}
+
+impl NoiseModel {
+    /// Returns the smallest bias that must be found, relative to the larger value. It is 10% by
+    /// default.
+    fn min_bias(self) -> f64 {
+        (self.tolerance + BIAS_MARGIN).min(1.0)
+    }
 }
 
 /// Returns the difference relative to the larger value. It is positive if the new value is higher.
@@ -53,9 +66,31 @@ pub(super) fn faulty_period(pairs: &[Pair], model: NoiseModel) -> Option<Range<u
     let floor = NEGLIGIBLE * sizes.sum::<f64>() / pairs.len() as f64;
     let is_negligible = |pair: &&mut Pair| pair.iter().all(|value| value.abs() < floor);
     observations.iter_mut().filter(is_negligible).for_each(|pair| *pair = [0.0; 2]);
-    let periods = [separated_period(&observations, model), biased_period(observations, model)];
+    let periods = [
+        separated_period(&observations, model),
+        // A burst that the servers count in different observations outweighs many that are biased.
+        model
+            .is_rate
+            .then(|| biased_period(observations.clone(), model, model.min_bias()))
+            .flatten(),
+        biased_period(observations, model, f64::INFINITY),
+    ];
     let period = periods.into_iter().flatten().max_by_key(Range::len)?;
     Some(trim(pairs, period.start * model.stride..pairs.len().min(period.end * model.stride)))
+}
+
+/// Returns whether points without a fault are too few or too noisy to rule out a bias.
+///
+/// A bias is added in each direction, and must be found both times. If the points already have such a
+/// bias, one of the two additions cancels it.
+pub(super) fn may_hide_bias(pairs: &[Pair], model: NoiseModel) -> bool {
+    let factor = 1.0 - model.min_bias();
+    let is_missed = |factors: Pair| {
+        let biased = pairs.iter().map(|[old, new]| [old * factors[0], new * factors[1]]);
+        faulty_period(&Vec::from_iter(biased), model).is_none()
+    };
+    pairs.iter().any(|pair| relative(*pair).abs() > model.tolerance)
+        && (is_missed([factor, 1.0]) || is_missed([1.0, factor]))
 }
 
 /// Removes the start and the end of `period` if they differ by less than half of its mean difference.
@@ -117,14 +152,15 @@ fn separated_period(pairs: &[Pair], model: NoiseModel) -> Option<Range<usize>> {
 
 /// Finds the period in which one server is most clearly higher on average. This detects a long fault
 /// in a noisy series. The search is repeated on ever longer means, in which the noise of a rate
-/// cancels out.
-fn biased_period(mut pairs: Vec<Pair>, model: NoiseModel) -> Option<Range<usize>> {
+/// cancels out. Each relative difference counts up to `limit`.
+fn biased_period(mut pairs: Vec<Pair>, model: NoiseModel, limit: f64) -> Option<Range<usize>> {
     let (mut best, mut best_score, mut scale) = (None, MIN_SCORE, 1);
     while pairs.len() >= MIN_OBSERVATIONS {
         let mut totals = vec![[0.0; 4]];
         for (at, pair) in pairs.iter().enumerate() {
-            let difference = relative(*pair);
-            let trend = relative([pairs[at.saturating_sub(1)][0], pair[0]]);
+            let difference = relative(*pair).clamp(-limit, limit);
+            let trend = relative([pairs[at.saturating_sub(1)][0], pair[0]]) / scale as f64;
+            let trend = trend.clamp(-limit, limit);
             let terms = [difference, difference * difference, trend, f64::from(*pair != [0.0; 2])];
             totals.push(std::array::from_fn(|term| totals[at][term] + terms[term]));
         }
@@ -134,10 +170,13 @@ fn biased_period(mut pairs: Vec<Pair>, model: NoiseModel) -> Option<Range<usize>
             for (start, (first, last)) in totals.iter().zip(&totals[length..]).enumerate() {
                 let [sum, squares, trend, count] = std::array::from_fn(|at| last[at] - first[at]);
                 // A server that scrapes later sees more of a trend, by up to one observation.
-                let bias = sum.abs() - trend.abs() / scale as f64;
+                let bias = sum.abs() - trend.abs();
+                // Many small differences are no bias if a few large ones balance them.
+                let mean = || means(&pairs[start..start + length], length)[0];
                 if bias > model.tolerance * count
                     && squares > 0.0
                     && bias / squares.sqrt() > best_score
+                    && (limit.is_infinite() || sum.signum() * relative(mean()) > model.tolerance)
                 {
                     best_score = bias / squares.sqrt();
                     best = Some(start * scale..(start + length) * scale);

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use varve_promql::ast::{BinaryOp, DurationExpr, Expr, ExprKind};
+use varve_promql::ast::{BinaryOp, DurationExpr, Expr, ExprKind, ValueType};
 use varve_promql::parse::{Options, parse_expr};
 
 use super::noise::{MIN_OBSERVATIONS, NoiseModel, SEPARATED_OBSERVATIONS};
@@ -24,6 +24,8 @@ const MIN_RANGE_MS: i64 = 30 * 60_000;
 const WINDOWS_PER_RANGE: i64 = 5;
 /// Functions whose result can depend on one scrape for their whole range.
 const EXTREMES: [&str; 3] = ["max_over_time", "min_over_time", "quantile_over_time"];
+/// Functions that return the increase of a counter.
+const RATES: [&str; 3] = ["rate", "irate", "increase"];
 
 /// The conditions under which two results match.
 #[derive(Clone, Copy, Debug)]
@@ -59,15 +61,16 @@ impl Rule {
         }
         let expr = parse_expr(query, &Options::all()).ok();
         let longest = expr.as_ref().map_or(0, |expr| {
-            let lengths = collect(expr, |kind| match kind {
+            let lengths = collect(expr, |expr| match &expr.kind {
                 ExprKind::Range(selector) => selector.range.literal_ms(),
                 ExprKind::Subquery(subquery) => subquery.range.literal_ms(),
                 _ => None,
             });
             lengths.into_iter().max().unwrap_or(0)
         });
-        let has_extremes =
-            expr.as_ref().is_some_and(|expr| EXTREMES.iter().any(|name| expr.calls(name)));
+        let [has_extremes, is_rate] = [EXTREMES, RATES].map(|names| {
+            expr.as_ref().is_some_and(|expr| names.iter().any(|name| expr.calls(name)))
+        });
         let max_stride =
             range.points() / if has_extremes { SEPARATED_OBSERVATIONS } else { MIN_OBSERVATIONS };
         let shared_ms = longest.max(SCRAPE_INTERVAL_MS).max(resolution);
@@ -78,26 +81,44 @@ impl Rule {
             stride: stride.min(max_stride),
             tolerance,
             count_tolerance: if is_estimate { tolerance } else { exact },
+            is_rate,
         };
         // A series with one scrape has a rate only where the samples of both servers are stored.
         let edge = LOOKBACK_MS.max(2 * resolution);
         let slack = [edge, edge + longest.min(HOUR_MS).max(WINDOWS_PER_RANGE * resolution)];
         // With a longer step, a single point can represent a lost day.
         let points = |ms: i64| if range.step > HOUR_MS { 0 } else { (ms - 1) / range.step + 1 };
-        let filters = |expr: &Expr| match &expr.kind {
-            ExprKind::Aggregate(aggregate) => aggregate.op.selects_series(),
-            // Equality selects states, which have no noise.
-            ExprKind::Binary(binary) if matches!(binary.op, BinaryOp::Eq | BinaryOp::Ne) => false,
-            ExprKind::Binary(binary) => binary.op.is_comparison() && !binary.return_bool,
-            _ => false,
-        };
         Self::Noisy(NoisyRule {
             range,
             model,
             max_unmatched: slack.map(|ms| points(ms) as usize),
-            filters_values: expr.is_some_and(|expr| expr.contains(&filters)),
+            filters_values: expr.is_some_and(|expr| expr.contains(&is_filter)),
         })
     }
+}
+
+/// Returns whether noise in the values decides which points `expr` keeps.
+fn is_filter(expr: &Expr) -> bool {
+    match &expr.kind {
+        ExprKind::Aggregate(aggregate) => aggregate.op.selects_series(),
+        // Equality selects states, which have no noise.
+        ExprKind::Binary(binary) if matches!(binary.op, BinaryOp::Eq | BinaryOp::Ne) => false,
+        ExprKind::Binary(binary) => binary.op.is_comparison() && !binary.return_bool,
+        _ => false,
+    }
+}
+
+/// Returns the largest parts of `query` that read series and have no filter. Returns none if the
+/// whole query has no filter.
+pub(super) fn filter_operands(query: &str) -> Vec<String> {
+    let expr = parse_expr(query, &Options::all()).ok().filter(|expr| expr.contains(&is_filter));
+    let Some(expr) = expr else { return Vec::new() };
+    let mut parts = collect(&expr, |part| {
+        let reads_series = part.value_type() == ValueType::Vector && !part.selectors().is_empty();
+        (reads_series && !part.contains(&is_filter)).then(|| part.clone())
+    });
+    parts.dedup_by(|inner, outer| outer.contains(&|part| *part == *inner));
+    parts.iter().map(Expr::to_string).collect()
 }
 
 /// Returns `query` with range selectors that are long enough for downsampled windows of `resolution`
@@ -106,7 +127,7 @@ pub(super) fn widen_ranges(query: &str, resolution: i64) -> String {
     let (mut widened, min_ms) = (query.to_owned(), WINDOWS_PER_RANGE * resolution);
     let Ok(expr) = parse_expr(query, &Options::all()) else { return widened };
     let is_short = |range: &DurationExpr| range.literal_ms().is_some_and(|ms| ms < min_ms);
-    let mut spans = collect(&expr, |kind| match kind {
+    let mut spans = collect(&expr, |expr| match &expr.kind {
         ExprKind::Range(selector) if is_short(&selector.range) => Some(selector.range.span),
         _ => None,
     });
@@ -118,11 +139,11 @@ pub(super) fn widen_ranges(query: &str, resolution: i64) -> String {
     widened
 }
 
-/// Returns the results of `select` for `expr` and all its subexpressions.
-fn collect<T>(expr: &Expr, select: impl Fn(&ExprKind) -> Option<T>) -> Vec<T> {
+/// Returns the results of `select` for `expr` and all its subexpressions, outer ones first.
+fn collect<T>(expr: &Expr, select: impl Fn(&Expr) -> Option<T>) -> Vec<T> {
     let found = RefCell::new(Vec::new());
     expr.contains(&|expr| {
-        found.borrow_mut().extend(select(&expr.kind));
+        found.borrow_mut().extend(select(expr));
         false
     });
     found.into_inner()

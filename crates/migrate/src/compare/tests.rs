@@ -8,7 +8,7 @@ use serde_json::json;
 
 use super::difference::Difference;
 use super::findings::{Findings, Kind};
-use super::rule::{Rule, widen_ranges};
+use super::rule::{Rule, filter_operands, widen_ranges};
 use super::server::{Range, Series};
 
 const MINUTE: i64 = 60_000;
@@ -64,6 +64,14 @@ const ERRATIC: [Panel; 9] = [
     ("avg_over_time(x[1h])", |rng, _, _| rng.random_range(0.0..1.0), 120, mean),
 ];
 
+/// A counter that increases in about half of the steps. Its range covers one step.
+const BURSTS: Panel = (
+    "rate(x[2m])",
+    |rng, _, x| if rng.random_bool(0.03) { x + rng.random_range(1.0..100.0) } else { x },
+    5,
+    increase,
+);
+
 fn series(name: usize, values: impl IntoIterator<Item = (usize, f64)>) -> Series {
     let point =
         |(at, value): (usize, f64)| ((at as i64 * RANGE.step / 1000) as f64, value.to_string());
@@ -92,7 +100,7 @@ fn compare(query: &str, old: Vec<Series>, new: Vec<Series>) -> Difference {
 }
 
 fn faults(difference: &Difference) -> Vec<Kind> {
-    difference.kinds.keys().copied().filter(|kind| *kind != Kind::Noise).collect()
+    difference.kinds.keys().copied().filter(|kind| kind.is_fault()).collect()
 }
 
 /// Compares the results of several targets.
@@ -112,7 +120,7 @@ fn constant(name: usize, value: f64, has_point: impl Fn(usize) -> bool) -> Serie
 #[test]
 fn servers_of_a_pair_match() {
     let mut rng = StdRng::seed_from_u64(1);
-    for panel in STEADY.into_iter().chain(ERRATIC) {
+    for panel in STEADY.into_iter().chain(ERRATIC).chain([BURSTS]) {
         let targets = Vec::from_iter((0..40).map(|_| scrape(panel, &mut rng)));
         let difference = compare_targets(panel.0, &targets);
         let worst = difference.kinds.get(&Kind::Values).map(|(n, all)| (n, &all[0].description));
@@ -153,6 +161,62 @@ fn bias_of_imported_samples_is_found_in_erratic_series() {
         let [old, _] = scrape(panel, &mut rng);
         let new = old.iter().map(|value| 1.1 * value).collect();
         assert_eq!(faults(&compare_targets(panel.0, &[[old, new]])), [Kind::Values], "{}", panel.0);
+    }
+}
+
+#[test]
+fn bias_of_a_bursty_rate_is_found() {
+    let mut rng = StdRng::seed_from_u64(5);
+    for factor in [0.9, 1.1].repeat(5) {
+        let [old, new] = scrape(BURSTS, &mut rng);
+        let new = new.iter().map(|value| factor * value).collect();
+        assert_eq!(faults(&compare_targets(BURSTS.0, &[[old, new]])), [Kind::Values], "{factor}");
+    }
+}
+
+#[test]
+fn biased_series_never_matches() {
+    let mut rng = StdRng::seed_from_u64(6);
+    for panel in STEADY.into_iter().chain(ERRATIC) {
+        for (factor, points) in [(0.9, 20), (1.1, 60), (0.9, 120), (1.1, RANGE.points())] {
+            let [old, new] = scrape(panel, &mut rng).map(|values| values[..points].to_vec());
+            let has_values = old.iter().chain(&new).any(|value| *value != 0.0);
+            let new = new.iter().map(|value| factor * value).collect();
+            let worst = compare_targets(panel.0, &[[old, new]]).kinds.into_keys().next();
+            let is_reported = matches!(worst, Some(Kind::Values | Kind::Inconclusive));
+            assert_eq!(is_reported, has_values, "{} times {factor}: {worst:?}", panel.0);
+        }
+    }
+}
+
+#[test]
+fn steady_or_equal_series_are_conclusive() {
+    let mut rng = StdRng::seed_from_u64(7);
+    let steady = STEADY.map(|panel| (panel.0, scrape(panel, &mut rng)));
+    let equal = ERRATIC.map(|panel| {
+        let [old, _] = scrape(panel, &mut rng);
+        (panel.0, [old.clone(), old])
+    });
+    for (query, target) in steady.into_iter().chain(equal) {
+        let worst = compare_targets(query, &[target]).kinds.into_keys().next();
+        assert!(matches!(worst, None | Some(Kind::Noise)), "{query}: {worst:?}");
+    }
+}
+
+#[test]
+fn operands_are_the_largest_parts_without_a_filter() {
+    let cases: [(&str, &[&str]); 5] = [
+        ("sum(x == 0) > bool 1", &[]),
+        (
+            "topk(3, sum by (pod) (rate(x[5m] offset 1h)))",
+            &["sum by (pod) (rate(x[5m] offset 1h))"],
+        ),
+        ("count(a / b > c) / count(d) or vector(0)", &["a / b", "c", "count(d)"]),
+        ("bottomk(1, x > 0)", &["x"]),
+        ("max_over_time((x < 1)[1h:])", &["x"]),
+    ];
+    for (query, expected) in cases {
+        assert_eq!(filter_operands(query), expected, "{query}");
     }
 }
 
