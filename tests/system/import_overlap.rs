@@ -372,10 +372,22 @@ fn another_source_with_the_same_labels_and_period_is_reported() {
 
 #[test]
 fn second_replica_reports_the_expired_windows_that_it_cannot_complete() {
+    import_replicas_after_expiry(10_000, 300);
+}
+
+/// Each of the two gaps of server A contains one more scrape of server B than server A has missed.
+/// Without either outer scrape, a step of 1.5 intervals would remain, which is a gap (decision 25).
+#[test]
+fn replica_at_half_an_interval_adds_one_sample_per_gap() {
+    import_replicas_after_expiry(INTERVAL / 2, 302);
+}
+
+/// Imports two servers that scrape `offset` milliseconds apart, first separately and then together.
+fn import_replicas_after_expiry(offset: i64, samples: u32) {
     let limits = CONFIG.replace("rollups_after: 1d", "rollups_after: 1d, raw_retention: 30d");
     let fixture = Fixture::with_config(&format!("{NO_RETENTION_DELAY}{limits}"));
     let a = Scraper { start: MIDNIGHT + 1_000, external_labels: &[("prometheus_replica", "a")] };
-    let b = Scraper { start: MIDNIGHT + 11_000, external_labels: &[("prometheus_replica", "b")] };
+    let b = Scraper { start: a.start + offset, external_labels: &[("prometheus_replica", "b")] };
     // Server A lacks the middle of hour 1, all of hour 3, and the half of hour 4 that server B has.
     for (scraper, scrapes) in [(a, 0..80), (a, 90..180), (a, 240..270), (b, 0..240), (b, 270..300)]
     {
@@ -385,13 +397,20 @@ fn second_replica_reports_the_expired_windows_that_it_cannot_complete() {
     let second = ["--select={prometheus_replica='b'}", "--dry-run"];
     assert!(!fixture.import(&second).contains("warning"));
     fixture.varve.compact(&[("force", "true")]);
-    let output = fixture.import(&second);
-    assert!(output.contains("warning: 4 partly filled rollup windows"), "{output}");
-
-    fixture.undo(&first, &[]).expect("undo");
-    assert!(!fixture.import(&[]).contains("warning"));
+    let outputs = [&second[..], &second[..1]].map(|flags| fixture.import(flags));
+    for output in &outputs {
+        let parts = ["warning: 4 partly filled", "in one command", "0 skipped; incomplete"];
+        assert!(parts.iter().all(|part| output.contains(part)), "{output}");
+    }
     fixture.varve.compact(&[("force", "true")]);
-    fixture.assert_scrapes(300, MIDNIGHT + DAY);
+
+    // Follow the advice of the warning.
+    let id = outputs[1].lines().find_map(|line| line.strip_prefix("import ID: "));
+    fixture.undo(&first, &[id.expect("the import prints its ID")]).expect("undo");
+    let output = fixture.import(&[]);
+    assert!(!output.contains("warning") && !output.contains("incomplete"), "{output}");
+    fixture.varve.compact(&[("force", "true")]);
+    fixture.assert_scrapes(samples, MIDNIGHT + DAY);
     let output = fixture.import(&second);
     assert!(!output.contains("warning"), "{output}");
 }

@@ -121,7 +121,8 @@ impl Totals {
             print(&format!(
                 "warning: {partial_windows} partly filled rollup windows cannot be completed, because \
                  their raw samples have expired. If the windows come from an import of the other \
-                 server of an HA pair, undo the imports of both servers, and import both in one command"
+                 server of an HA pair, pass the IDs of both imports to `varve tools undo-import`, and \
+                 then import both servers in one command"
             ))?;
         }
         if *already_imported > 0 && !self.is_reimport {
@@ -130,8 +131,12 @@ impl Totals {
                  deletion or a purge, pass --restore-deleted",
             )?;
         }
+        let incomplete = match partial_windows {
+            0 => String::new(),
+            n => format!("; incomplete: queries ignore the samples in {n} partly filled windows"),
+        };
         print(&format!(
-            "{} {} from {imported} blocks; {already_imported} already imported, {} skipped",
+            "{} {} from {imported} blocks; {already_imported} already imported, {} skipped{incomplete}",
             amount(*counts),
             if dry_run { "would be imported" } else { "imported" },
             skipped.len() + failed.len()
