@@ -4,12 +4,15 @@
 //! whatever size a frame requests, and the result is the only memory that grows with the input.
 //! See docs/decisions/0098-zstd-remote-write.md.
 
-use varve_model::{Error, ErrorKind, RequestMemory};
+use varve_model::{Error, ErrorKind, RequestMemory, TenantId};
+use varve_service::decode_message;
 use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode::ZSTD_error_dstSize_tooSmall;
 use zstd::zstd_safe::{self, ErrorCode};
 
 /// The compression ratio that is assumed at first for a frame without a content size.
 const INITIAL_RATIO: u64 = 4;
+/// The cost of a compressed byte, in bytes of output. Small blocks can each need new code tables.
+const INPUT_COST: usize = 16;
 /// The error of a buffer that is too small. The library returns negated error numbers.
 const BUFFER_TOO_SMALL: ErrorCode = (ZSTD_error_dstSize_tooSmall as usize).wrapping_neg();
 
@@ -24,25 +27,75 @@ pub(crate) fn decompress(
     limit: usize,
     memory: &RequestMemory,
 ) -> Result<Vec<u8>, Error> {
-    let FrameSizes { declared, undeclared } = frame_sizes(body)?;
-    if declared > limit as u64 {
-        return Err(too_large(limit));
-    }
-    let estimate = declared.saturating_add(undeclared.saturating_mul(INITIAL_RATIO));
-    let mut capacity = estimate.min(limit as u64) as usize;
+    let mut decoder = Decoder::new(body, limit)?;
     loop {
+        if let Some(plain) = decoder.attempt(memory)? {
+            return Ok(plain);
+        }
+    }
+}
+
+/// Decompresses like [`decompress`], from an async task. Only a bounded amount of work runs on the
+/// serving thread, and the rest waits for a CPU core.
+///
+/// # Errors
+/// Fails like [`decompress`].
+pub(crate) async fn decompress_for(
+    tenant: &TenantId,
+    body: &[u8],
+    limit: usize,
+    memory: &RequestMemory,
+) -> Result<Vec<u8>, Error> {
+    let (tenant, input_cost) = (tenant.as_str(), body.len().saturating_mul(INPUT_COST));
+    let mut decoder = decode_message(tenant, input_cost, || Decoder::new(body, limit)).await?;
+    let mut total_cost = 0_usize;
+    loop {
+        total_cost = total_cost.saturating_add(decoder.capacity.max(input_cost));
+        if let Some(plain) = decode_message(tenant, total_cost, || decoder.attempt(memory)).await? {
+            return Ok(plain);
+        }
+    }
+}
+
+/// Decompresses a body into buffers of increasing size, until the content fits.
+struct Decoder<'a> {
+    body: &'a [u8],
+    /// Whether every frame declares its content size.
+    is_size_known: bool,
+    /// The buffer size of the next attempt, in bytes.
+    capacity: usize,
+    limit: usize,
+}
+
+impl<'a> Decoder<'a> {
+    fn new(body: &'a [u8], limit: usize) -> Result<Self, Error> {
+        let FrameSizes { declared, undeclared } = frame_sizes(body)?;
+        if declared > limit as u64 {
+            return Err(too_large(limit));
+        }
+        let estimate = declared.saturating_add(undeclared.saturating_mul(INITIAL_RATIO));
+        let capacity = estimate.min(limit as u64) as usize;
+        Ok(Self { body, is_size_known: undeclared == 0, capacity, limit })
+    }
+
+    /// Returns the content, or `None` if it needs another attempt with a larger buffer.
+    fn attempt(&mut self, memory: &RequestMemory) -> Result<Option<Vec<u8>>, Error> {
+        let Self { body, is_size_known, capacity, limit } = *self;
         memory.charge(capacity)?;
         let mut plain = Vec::with_capacity(capacity);
         match zstd_safe::decompress(&mut plain, body) {
-            Ok(_) => return Ok(plain),
-            Err(BUFFER_TOO_SMALL) if undeclared == 0 => {
-                return Err(invalid("a frame is longer than its declared content size"));
+            Ok(_) => Ok(Some(plain)),
+            Err(BUFFER_TOO_SMALL) if is_size_known => {
+                Err(invalid("a frame is longer than its declared content size"))
             }
-            Err(BUFFER_TOO_SMALL) if capacity == limit => return Err(too_large(limit)),
-            Err(BUFFER_TOO_SMALL) => memory.refund(capacity),
-            Err(code) => return Err(invalid(zstd_safe::get_error_name(code))),
+            Err(BUFFER_TOO_SMALL) if capacity == limit => Err(too_large(limit)),
+            Err(BUFFER_TOO_SMALL) => {
+                memory.refund(capacity);
+                self.capacity = capacity.saturating_mul(2).min(limit);
+                Ok(None)
+            }
+            Err(code) => Err(invalid(zstd_safe::get_error_name(code))),
         }
-        capacity = capacity.saturating_mul(2).min(limit);
     }
 }
 
@@ -90,8 +143,12 @@ fn invalid(cause: &str) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Arc, Barrier};
+
+    use futures::FutureExt;
     use proptest::collection::vec;
     use proptest::prelude::*;
+    use varve_runtime::run_cpu_intensive;
 
     use super::*;
 
@@ -155,6 +212,29 @@ mod tests {
         for suffix in [&empty_frame_of_version_0_7[..], b"\0"] {
             assert_eq!(length(&[&good, suffix].concat()), Err(ErrorKind::Invalid));
         }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn only_expensive_bodies_wait_for_a_cpu_core() {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let barrier = Arc::new(Barrier::new(cores + 1));
+        for barrier in std::iter::repeat_n(Arc::clone(&barrier), cores) {
+            tokio::spawn(run_cpu_intensive("busy", move || [barrier.wait(), barrier.wait()]));
+        }
+        let empty_frames = frame(b"", true).repeat(20_000);
+        let large = [frame(&vec![0; 3 << 20], true), bomb(&[0, 7 << 3], 24), empty_frames];
+        let small = [frame(&vec![0; 1 << 20], true), frame(&vec![0; 100_000], false)];
+        let (tenant, memory) = (TenantId::anonymous(), RequestMemory::default());
+        let is_inline = |body: &Vec<u8>| {
+            decompress_for(&tenant, body, usize::MAX, &memory).now_or_never().is_some()
+        };
+        // All cores are busy between these two barriers.
+        barrier.wait();
+        let inline = (small.each_ref().map(is_inline), large.each_ref().map(is_inline));
+        barrier.wait();
+        assert_eq!(inline, ([true; 2], [false; 3]));
+        let plain = decompress_for(&tenant, &large[1], usize::MAX, &memory).await.unwrap();
+        assert_eq!(plain.len(), 3 << 20);
     }
 
     proptest! {

@@ -14,7 +14,6 @@ use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use varve_model::{Error, ErrorKind, TenantId};
-use varve_runtime::run_cpu_intensive;
 use varve_service::{Admission, WriteFailure, WriteResult, decode_message};
 use varve_wire::remote_write::{self, DecodeError, Protocol, RawRequest, decompressed_len};
 
@@ -108,11 +107,7 @@ async fn decompress(
     let (limit, memory) = (admission.max_decompressed, &admission.memory);
     let message = match compression {
         Compression::Snappy => decompress_snappy(tenant, body, admission).await?,
-        // The size of the content can be unknown until it is decompressed.
-        Compression::Zstd => {
-            let decompress = move || zstd_body::decompress(&body, limit, memory);
-            run_cpu_intensive(tenant.as_str(), decompress).await?
-        }
+        Compression::Zstd => zstd_body::decompress_for(tenant, &body, limit, memory).await?,
     };
     memory.refund(got);
     Ok(RawRequest::new(protocol, message, limit).with_memory(memory.clone()))
