@@ -4,9 +4,12 @@
 use std::sync::Arc;
 
 use futures::executor::block_on;
+use futures::future::{BoxFuture, FutureExt, ready};
+use futures::stream::{self, BoxStream, StreamExt};
 use varve_model::{Error, Series};
 use varve_promql::engine::{Cancel, Query};
 use varve_promql::explain::PlanNode;
+use varve_promql::source::{Estimate, SelectRequest, Selection, SeriesBatch, SeriesSource};
 
 use crate::consistency::QUERIES;
 use crate::store::{Budget, MemorySource, engine, run_query, series};
@@ -117,4 +120,33 @@ fn explain_returns_storage_errors() {
     let source = Arc::new(memory(Some(error)));
     let failure = block_on(engine(false).explain(&Query::instant("m", 0), source)).unwrap_err();
     assert_eq!(failure.message, "storage is down");
+}
+
+/// A source with 80 series, whose estimate is the given number of series.
+struct OverestimatingSource(u64);
+
+impl SeriesSource for OverestimatingSource {
+    fn select(&self, _: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, Error>> {
+        stream::empty().boxed()
+    }
+
+    fn count(&self, _: Selection) -> BoxFuture<'static, Result<u64, Error>> {
+        ready(Ok(80)).boxed()
+    }
+
+    fn estimate(&self, _: Selection) -> BoxFuture<'static, Result<Estimate, Error>> {
+        ready(Ok(Estimate { series: self.0, requests: 1, ..Estimate::default() })).boxed()
+    }
+}
+
+#[test]
+fn explain_counts_series_only_if_the_estimate_is_small() {
+    for (estimate, exact_series_count, expected) in
+        [(100_000, false, 80), (100_001, false, 100_001), (100_001, true, 80)]
+    {
+        let query = Query { exact_series_count, ..Query::instant("m", 0) };
+        let source = Arc::new(OverestimatingSource(estimate));
+        let plan = block_on(engine(false).explain(&query, source)).unwrap();
+        assert_eq!(plan.estimated.series, expected, "{estimate}");
+    }
 }
