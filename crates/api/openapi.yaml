@@ -1043,7 +1043,8 @@ paths:
         The response has the fields of `/api/v1/status/usage`, without `lastQueriedMs`. `total` and
         `count` cover the unused metrics, and `all` has the series and bytes of all selected
         metrics. Drop the metrics only if `complete` is true. Otherwise, `caveats` lists the reasons
-        why Varve may have missed reads.
+        why Varve may have missed reads. `broadSelectors` has up to ten selectors without an exact
+        metric name, with the number of `metrics` that each keeps off the list.
       parameters:
         - $ref: '#/components/parameters/period'
         - $ref: '#/components/parameters/start'

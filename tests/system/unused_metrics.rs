@@ -75,6 +75,28 @@ fn run(varve: &Varve, period: &str) -> (bool, String, String) {
     (output.status.success(), text(&output.stdout), text(&output.stderr))
 }
 
+/// Returns the rows of a list of metrics.
+fn rows(varve: &Varve, path: &str) -> Vec<Value> {
+    let response = get(varve, TENANT, path, &[]);
+    response.json()["data"]["values"].as_array().expect(&response.body).clone()
+}
+
+fn unused_names(varve: &Varve) -> Vec<Value> {
+    rows(varve, "/api/v1/status/unused_metrics").iter().map(|row| row["value"].clone()).collect()
+}
+
+/// Starts a node with one series for each metric name, cluster and namespace.
+fn start_with(dir: &Path, all: &[[&str; 3]]) -> Varve {
+    let varve = Varve::new(BINARY, "member", dir).started();
+    let point = [(SystemClock.now_ms(), 1.0)];
+    let one = |&[name, cluster, namespace]: &[&str; 3]| {
+        series(&[("__name__", name), ("cluster", cluster), ("namespace", namespace)], &point)
+    };
+    let response = send(&varve.write_url(), TENANT, body(all.iter().map(one).collect()));
+    assert_eq!(response.status, 204, "{}", response.body);
+    varve
+}
+
 fn assert_no_rule(varve: &Varve, period: &str, reason: &str) {
     let (is_ok, output, error) = run(varve, period);
     assert!(!is_ok && !output.contains("regex:") && error.contains(reason), "{output}{error}");
@@ -190,4 +212,69 @@ fn rule_drops_exactly_the_metrics_that_no_node_has_read() {
     });
     let forwarded: BTreeSet<_> = forwarded.iter().filter_map(Value::as_str).collect();
     assert_eq!(forwarded, BTreeSet::from(USED));
+}
+
+#[test]
+fn variables_without_a_metric_name_keep_only_the_metrics_that_provide_their_values() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let all = [
+        ["up", "eu", "a"],
+        ["up", "us", "b"],
+        ["read", "eu", "c"],
+        ["only_b_in_eu", "eu", "b"],
+        ["redundant", "eu", "a"],
+        ["redundant", "eu", "c"],
+        ["unlisted", "us", "d"],
+    ];
+    let varve = start_with(dir.path(), &all);
+    let list = |path: &str, selector: &str| {
+        assert_eq!(get(&varve, TENANT, path, &[("match[]", selector)]).status, 200, "{path}");
+    };
+    query(&varve, TENANT, r#"{__name__=~"rea."}"#);
+    assert_eq!(get(&varve, TENANT, "/api/v1/label/cluster/values", &[]).status, 200);
+    list("/api/v1/label/namespace/values", r#"{cluster="eu"}"#);
+    list("/api/v1/labels", r#"{cluster="us"}"#);
+    assert_eq!(unused_names(&varve), ["redundant", "unlisted"]);
+    let mut queried = rows(&varve, "/api/v1/status/usage");
+    queried.retain(|row| row["lastQueriedMs"].is_i64());
+    assert_eq!(queried.iter().map(|row| &row["value"]).collect::<Vec<_>>(), ["read"]);
+
+    // The result of a series request contains every matching metric.
+    list("/api/v1/series", r#"{namespace=~"a|d"}"#);
+    let (_, output, _) = run(&varve, "30d");
+    assert!(output.starts_with("0 metrics"), "{output}");
+    for row in
+        [r#"2        {namespace=~"a|d"}"#, r#"1        label_values({cluster="eu"}, namespace)"#]
+    {
+        assert!(output.lines().any(|line| line == row), "{output}");
+    }
+}
+
+#[test]
+fn builtin_checks_and_web_ui_of_another_cluster_do_not_count_as_use() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let all = [["browsed", "eu", "a"], ["checked", "eu", "b"], ["by_variable", "eu", "c"]];
+    let member = start_with(dir.path(), &all);
+    let rules = dir.path().join("rules.yml");
+    let text = "groups: [{name: g, rules: [{alert: Always, expr: vector(1)}]}]";
+    std::fs::write(&rules, text).expect("write rules");
+    let remote =
+        json!({"label_value": "eu", "kind": "varve", "url": member.url(""), "tenant": TENANT});
+    let config = json!({
+        "federation": {"label": "site", "label_value": "us", "clusters": [remote]},
+        "ruler": {"rule_files": [{"path": rules, "for_each": "namespace"}], "evaluation_interval": "1s"},
+    });
+    let global = Varve::new(BINARY, "global", dir.path()).config(&config.to_string()).started();
+    wait_for("the global ruler has checked all namespaces", TIMEOUT, || {
+        let response = http::get(&global.url("/api/v1/rules"), &[]).json();
+        let groups = response["data"]["groups"].as_array()?;
+        (groups.iter().filter(|group| group["rules"][0]["name"] == "Always").count() == 3)
+            .then_some(())
+    });
+    let from_ui = http::client().get(global.url("/api/v1/series?match[]=browsed"));
+    assert_eq!(http::send(from_ui.header("X-Varve-UI", "1")).status, 200);
+    let sites =
+        http::get(&global.url("/api/v1/label/site/values"), &[("match[]", r#"{namespace="c"}"#)]);
+    assert_eq!(sites.json()["data"], json!(["eu"]));
+    assert_eq!(unused_names(&member), ["browsed", "checked"]);
 }

@@ -10,12 +10,20 @@ use crate::format::{format_bytes, write_table};
 use crate::{AdminClient, ClientError};
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct Report {
     values: Vec<Usage>,
     count: usize,
     total: Usage,
     all: Usage,
     caveats: Vec<String>,
+    broad_selectors: Vec<BroadSelector>,
+}
+
+#[derive(Deserialize)]
+struct BroadSelector {
+    selector: String,
+    metrics: usize,
 }
 
 #[derive(Deserialize)]
@@ -58,7 +66,7 @@ pub async fn unused_metrics(
 }
 
 fn ranking(report: &Report, period: HumanDuration) -> String {
-    let Report { values, count, total, all, .. } = report;
+    let Report { values, count, total, all, broad_selectors, .. } = report;
     let mut out = format!(
         "{count} metrics have no recorded read in the last {period}: {} of {} series and {} of {} in \
          the last hour\n",
@@ -77,6 +85,17 @@ fn ranking(report: &Report, period: HumanDuration) -> String {
     }
     if let more @ 1.. = count.saturating_sub(values.len()) {
         let _ = writeln!(out, "and {more} more; raise --limit to include them");
+    }
+    if !broad_selectors.is_empty() {
+        out.push_str(
+            "\nThese selectors have no exact metric name, and keep metrics off the list. To list those \
+             metrics,\nadd a metric name to the dashboard variable, query or rule:\n\n",
+        );
+        let mut rows = vec![["metrics", "selector"].map(str::to_owned)];
+        rows.extend(broad_selectors.iter().map(|BroadSelector { selector, metrics }| {
+            [metrics.to_string(), selector.replace(char::is_control, " ")]
+        }));
+        write_table(&rows, &mut out);
     }
     out
 }

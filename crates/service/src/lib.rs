@@ -62,7 +62,7 @@ pub use tenants::{
     TENANT_LABEL, TenantCreator, TenantDeletion, TenantList, TenantRegistry, TenantStatus, Tenants,
     UsageMeter,
 };
-pub use unused_metrics::{UnusedMetrics, UnusedMetricsQuery};
+pub use unused_metrics::{BroadSelector, UnusedMetrics, UnusedMetricsQuery};
 pub use varve_wire::v1::Cardinality;
 pub use write_limits::{NamedLimit, WriteLimits};
 pub use writer::{Admission, Producer, RefusalSummary, WriteFailure, WriteResult, Writer};

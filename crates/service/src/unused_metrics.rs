@@ -23,4 +23,15 @@ pub struct UnusedMetrics {
     /// Human-readable reasons why uses may be unknown. The metrics are safe to drop only if this
     /// list is empty.
     pub caveats: Vec<String>,
+    /// The selectors that keep the most metrics off the list, in descending order.
+    pub broad_selectors: Vec<BroadSelector>,
+}
+
+/// A selector without an exact metric name that makes metrics count as used.
+#[derive(Clone, Debug)]
+pub struct BroadSelector {
+    /// The selector as recorded, such as `{job="a"}` or `label_values({job="a"}, pod)`.
+    pub text: String,
+    /// Number of metrics that the selector keeps, and that no read selects by their exact name.
+    pub metrics: usize,
 }

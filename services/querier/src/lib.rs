@@ -8,7 +8,7 @@
 //! cluster are cached and sharded like any other query (`local.rs`).
 //!
 //! The querier stores only the selectors of its queries, in the bucket (`last_queried/`). They show
-//! which metrics are unused (`unused.rs`).
+//! which metrics are unused (`unused/`).
 //!
 //! Each request is checked against `blocked_queries` (`admission.rs`). It is then tracked with its
 //! cost until it ends (`activity/`).

@@ -404,6 +404,8 @@ impl Querier for Service {
     ) -> Result<QueryResponse<Batches<String>>, Error> {
         let this =
             &self.admit("labels", &tenant, Subject::Selectors(&query.selectors, query.range))?;
+        // Another cluster lists the values of its federation label with this request.
+        this.record_values(&tenant, "", &query.selectors);
         if this.has_multiple_sources() {
             let list = |all: Arc<dyn ListSource>, query, budget| all.strings(None, query, budget);
             return this.instrumented("labels", &tenant, this.list_all(&tenant, query, list)).await;
@@ -429,7 +431,7 @@ impl Querier for Service {
         )?;
         // A list of metric names shows which metrics exist, and depends on none of them.
         if name != METRIC_NAME {
-            this.record_list(&tenant, &query.selectors);
+            this.record_values(&tenant, &name, &query.selectors);
         }
         if this.has_multiple_sources() {
             let name = Some(name);

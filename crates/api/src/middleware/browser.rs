@@ -15,10 +15,10 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use varve_auth::Authenticator;
+use varve_service::Caller;
 
 use super::authorize::reject;
 use crate::permission::{Permission, Permissions};
-use crate::request::caller::UI_HEADER;
 use crate::request::peer::Peer;
 use crate::request::tenant::TenantSources;
 use crate::response::envelope::ApiError;
@@ -134,7 +134,7 @@ fn check_origin(request: &Request, permission: Permission) -> Result<(), String>
         // Over plain HTTP, browsers send only `Origin`. A proxy may have replaced `Host`.
         (None, Some(origin)) => {
             let host = origin.split_once("://").map(|(_, host)| host);
-            header(UI_HEADER).is_some()
+            header(Caller::UI_HEADER).is_some()
                 || host.is_some()
                     && [Some(authority(request)), header("x-forwarded-host")].contains(&host)
         }

@@ -8,9 +8,6 @@ use varve_service::Caller;
 
 /// Internal header that carries the client address to handlers. A value from the client is replaced.
 const CLIENT_HEADER: &str = "x-varve-peer";
-/// A header that the web UI sends. Another origin would need a preflight to send it, and no
-/// preflight response allows it.
-pub(crate) const UI_HEADER: &str = "x-varve-ui";
 /// Number of characters to which header values are truncated.
 const MAX_HEADER_CHARS: usize = 100;
 
@@ -21,7 +18,8 @@ pub(crate) fn caller_from_headers(headers: &HeaderMap) -> Caller {
         address: truncated_header(headers, CLIENT_HEADER),
         agent: truncated_header(headers, USER_AGENT.as_str()),
         no_store,
-        is_web_ui: headers.contains_key(UI_HEADER),
+        is_web_ui: headers.contains_key(Caller::UI_HEADER),
+        is_remote_builtin: headers.contains_key(Caller::BUILTIN_HEADER),
         user: truncated_header(headers, "X-Grafana-User"),
         dashboard: truncated_header(headers, "X-Dashboard-Uid"),
         panel: truncated_header(headers, "X-Panel-Id"),

@@ -31,6 +31,9 @@ pub struct Caller {
     /// Whether the request comes from a built-in feature of Varve. Such requests are never blocked,
     /// and their cost is not charged to the tenant.
     pub is_builtin: bool,
+    /// Whether another cluster sent the request for one of its built-in features. Such a request does
+    /// not count as use of a metric. Any client can claim this, so it grants no privileges.
+    pub is_remote_builtin: bool,
     /// Whether the request evaluates a rule. Such requests do not queue behind other queries.
     pub is_rule: bool,
     /// The tenant that owns the rule, if the rule may read other tenants. The request is listed under
@@ -40,13 +43,22 @@ pub struct Caller {
 }
 
 impl Caller {
+    /// The header that sets [`Self::is_web_ui`]. A page of another origin would need a preflight to
+    /// send it, and no preflight response allows it.
+    pub const UI_HEADER: &str = "x-varve-ui";
+    /// The header that sets [`Self::is_remote_builtin`].
+    pub const BUILTIN_HEADER: &str = "x-varve-builtin";
+
     /// Returns the headers that identify the caller to a remote cluster. Unknown values are empty.
-    pub fn forwarded_headers(&self) -> [(&'static str, &str); 4] {
+    pub fn forwarded_headers(&self) -> [(&'static str, &str); 6] {
+        let flag = |is_set| if is_set { "1" } else { "" };
         [
             ("x-grafana-user", &self.user),
             ("x-dashboard-uid", &self.dashboard),
             ("x-panel-id", &self.panel),
             ("cache-control", if self.no_store { "no-store" } else { "" }),
+            (Self::UI_HEADER, flag(self.is_web_ui)),
+            (Self::BUILTIN_HEADER, flag(self.is_builtin || self.is_remote_builtin)),
         ]
     }
 }

@@ -2,20 +2,21 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use varve_model::{MatchOp, Matcher};
+use varve_model::{METRIC_NAME, MatchOp, Matcher};
 
-use super::terms::Term;
+use super::terms::{LISTED_LABEL_OP, Term};
 
 /// A querier records a selector once per period, which limits the number of bucket requests.
 pub(super) const PERIOD_MS: i64 = 3_600_000;
 /// Memory and JSON overhead of a selector or matcher in addition to its text, in bytes.
 const OVERHEAD_BYTES: usize = 96;
 
-/// The label name, operator and value of each matcher. The default selector matches all metrics.
+/// The [`Term`]s of a read. The default selector matches all metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) struct Selector(Vec<(String, String, String)>);
+pub(crate) struct Selector(Vec<(String, String, String)>);
 
 impl Selector {
     pub(super) fn new(terms: &[Term<'_>]) -> Self {
@@ -32,11 +33,39 @@ impl Selector {
 
     /// Returns the matchers. A matcher that this build cannot parse is omitted, which can only widen
     /// the selector.
-    fn matchers(&self) -> Vec<Matcher> {
+    pub(crate) fn matchers(&self) -> Vec<Matcher> {
         let parse = |(name, op, value): &(String, String, String)| {
             Matcher::new(MatchOp::parse(op)?, name, value).ok()
         };
         self.0.iter().filter_map(parse).collect()
+    }
+
+    /// Returns the metric name, if the selector consists of one exact name.
+    pub(crate) fn metric_name(&self) -> Option<&str> {
+        match &self.0[..] {
+            [(name, op, value)] if name == METRIC_NAME && op == MatchOp::Equal.as_str() => {
+                Some(value)
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the label whose values the request has listed, if it has read nothing else. The name
+    /// is empty in a request for label names.
+    pub(crate) fn listed_label(&self) -> Option<&str> {
+        self.0.iter().find(|(_, op, _)| op == LISTED_LABEL_OP).map(|(name, ..)| name.as_str())
+    }
+}
+
+/// Formats the selector in the syntax of Grafana's variables.
+impl fmt::Display for Selector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let matchers = self.matchers().iter().map(Matcher::to_string).collect::<Vec<_>>().join(",");
+        match self.listed_label() {
+            None => write!(f, "{{{matchers}}}"),
+            Some("") => write!(f, "label_names({{{matchers}}})"),
+            Some(label) => write!(f, "label_values({{{matchers}}}, {label})"),
+        }
     }
 }
 
@@ -66,8 +95,11 @@ impl SelectorLog {
     }
 
     /// Returns the matchers of each selector and the time of its last use, most recent first.
+    /// Label lists without a metric name are omitted, because they read no particular metric.
     pub(crate) fn selectors(&self) -> impl Iterator<Item = (Vec<Matcher>, i64)> + Send {
-        self.most_recent_first().into_iter().map(|(selector, time)| (selector.matchers(), time))
+        let mut all = self.most_recent_first();
+        all.retain(|(selector, _)| selector.listed_label().is_none());
+        all.into_iter().map(|(selector, time)| (selector.matchers(), time))
     }
 
     /// Returns the time since which the log identifies the metrics of every read, or `None` if the
@@ -79,13 +111,13 @@ impl SelectorLog {
         self.first_read_ms.map(|first| first.max(unknown_until))
     }
 
-    /// Returns the matchers of the selectors that may have been used since `time_ms`. Oversized
-    /// selectors are omitted, and delay [`Self::observed_since`] instead.
-    pub(crate) fn used_since(&self, time_ms: i64) -> impl Iterator<Item = Vec<Matcher>> + Send {
+    /// Returns the selectors that may have been used since `time_ms`. Oversized selectors are
+    /// omitted, and delay [`Self::observed_since`] instead.
+    pub(crate) fn used_since(&self, time_ms: i64) -> impl Iterator<Item = &Selector> {
         self.last_used
             .iter()
             .filter(move |(selector, time)| !selector.0.is_empty() && period_end(**time) > time_ms)
-            .map(|(selector, _)| selector.matchers())
+            .map(|(selector, _)| selector)
     }
 
     /// Adds a selector that counts as used at all times.

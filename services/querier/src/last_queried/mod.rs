@@ -23,7 +23,7 @@ use varve_model::{Error, ErrorKind, TenantId, format};
 use varve_runtime::{Clock, ShutdownToken, spawn_blocking};
 use varve_service::TenantRegistry;
 
-pub(crate) use log::SelectorLog;
+pub(crate) use log::{Selector, SelectorLog};
 use recorder::Recorder;
 use terms::Term;
 pub(crate) use terms::{for_each_read, terms};
@@ -116,14 +116,17 @@ impl LastQueried {
             () = flush => {}
             () = save => {}
         }
+        // The shutdown may have interrupted an update.
+        self.recorder.lock().invalidate_file();
         let _ = tokio::time::timeout(SHUTDOWN_FLUSH_TIMEOUT, self.save()).await;
     }
 
     /// Writes the pending selectors to the local file.
     async fn save(&self) {
-        let (path, logs) = (self.file.clone(), self.recorder.lock().all_pending());
+        let (path, update) = (self.file.clone(), self.recorder.lock().take_update());
         // Other checks report a full or failing disk to the operator.
-        if let Ok(Err(error)) = spawn_blocking(move || pending_file::write(&path, &logs)).await {
+        if let Ok(Err(error)) = spawn_blocking(move || pending_file::write(&path, &update)).await {
+            self.recorder.lock().invalidate_file();
             tracing::debug!(%error, "failed to save queried selectors in the data directory");
         }
     }

@@ -6,7 +6,7 @@ use std::hash::{BuildHasher, RandomState};
 use varve_model::TenantId;
 
 use super::log::{PERIOD_MS, Selector, SelectorLog};
-use super::pending_file::PendingLogs;
+use super::pending_file::{PendingLogs, Update};
 use super::terms::Term;
 
 /// Maximum number of remembered hashes. Forgetting a hash only causes another write.
@@ -30,6 +30,10 @@ pub(super) struct Recorder {
     /// The size of the pending selectors, by tenant and in total.
     tenant_bytes: HashMap<TenantId, usize>,
     pending_bytes: usize,
+    /// The selectors to append to the local file, or `None` if the file must be replaced.
+    unsaved: Option<PendingLogs>,
+    /// The size of the selectors in the local file and in `unsaved`, including obsolete selectors.
+    file_bytes: usize,
 }
 
 impl Recorder {
@@ -47,7 +51,8 @@ impl Recorder {
         let tenant_bytes: HashMap<_, _> =
             pending.iter().map(|(id, log)| (id.clone(), size(log))).collect();
         let (pending_bytes, hasher) = (tenant_bytes.values().sum(), RandomState::new());
-        Self { empty, hasher, recorded: HashSet::new(), pending, tenant_bytes, pending_bytes }
+        let (recorded, unsaved, file_bytes) = (HashSet::new(), None, 0);
+        Self { empty, hasher, recorded, pending, tenant_bytes, pending_bytes, unsaved, file_bytes }
     }
 
     /// Records a selector, and returns whether the pending selectors have changed. A selector that
@@ -79,16 +84,43 @@ impl Recorder {
         let size = selector.size();
         let log = self.pending.entry(tenant.clone()).or_insert_with(|| self.empty.clone());
         log.first_read_ms = log.first_read_ms.or(is_complete.then_some(now_ms));
+        if let Some(unsaved) = &mut self.unsaved {
+            let change = unsaved.entry(tenant.to_string()).or_insert_with(|| self.empty.clone());
+            change.first_read_ms = log.first_read_ms;
+            change.last_used.insert(selector.clone(), now_ms);
+            self.file_bytes += size;
+        }
         if log.last_used.insert(selector, now_ms).is_none() {
             self.pending_bytes += size;
             *own += size;
         }
+        self.limit_file_size();
         true
     }
 
-    /// Returns a copy of the pending selectors of all tenants.
-    pub(super) fn all_pending(&self) -> PendingLogs {
-        self.pending.iter().map(|(tenant, log)| (tenant.to_string(), log.clone())).collect()
+    /// Returns the update that adds all pending selectors to the local file. Call
+    /// [`Self::invalidate_file`] if the update may not have been applied.
+    pub(super) fn take_update(&mut self) -> Update {
+        if let Some(unsaved) = self.unsaved.replace(PendingLogs::new()) {
+            return Update::Append(unsaved);
+        }
+        self.file_bytes = self.pending_bytes;
+        Update::Replace(
+            self.pending.iter().map(|(id, log)| (id.to_string(), log.clone())).collect(),
+        )
+    }
+
+    /// Makes the next update replace the local file.
+    pub(super) fn invalidate_file(&mut self) {
+        self.unsaved = None;
+    }
+
+    /// Replaces the local file once most of it is obsolete. A replacement then writes less than the
+    /// changes that caused it.
+    fn limit_file_size(&mut self) {
+        if self.file_bytes > 2 * self.pending_bytes {
+            self.invalidate_file();
+        }
     }
 
     /// Returns the tenants that have pending selectors.
@@ -114,6 +146,7 @@ impl Recorder {
             self.tenant_bytes.remove(tenant);
             self.pending.remove(tenant);
         }
+        self.limit_file_size();
     }
 }
 
@@ -124,7 +157,7 @@ mod tests {
     #[test]
     fn too_many_selectors_end_only_the_observation_of_their_tenant() {
         let [noisy, quiet] = ["noisy", "quiet"].map(|name| TenantId::new(name).unwrap());
-        let mut recorder = Recorder::new(1, Some(Vec::new()));
+        let mut recorder = Recorder::new(1, Some(PendingLogs::new()));
         for n in 0..1000 {
             recorder.record(&noisy, &[("pod", "=", &format!("{n:10000}"))], 1, true);
         }

@@ -6,7 +6,7 @@ use varve_model::{Matcher, TenantId};
 use varve_promql::ast::Expr;
 use varve_promql::source::SourceLabel;
 
-use super::terms::{for_each_read, terms};
+use super::terms::{Term, for_each_read, label_value_terms, terms};
 use crate::Service;
 
 impl Service {
@@ -21,22 +21,37 @@ impl Service {
         for_each_read(query, self.engine.options(), |read| self.record_read(tenant, read, added));
     }
 
-    /// Records the selectors of a request for series, label values or exemplars. Dashboard variables
-    /// depend on such requests.
+    /// Records the selectors of a request for series or exemplars. Dashboard variables depend on
+    /// such requests.
     pub(crate) fn record_list(&self, tenant: &TenantId, selectors: &[Vec<Matcher>]) {
-        // A restricted user's request for all series has only the user's matchers.
-        let all_series = self.caller.access_matchers.as_slice();
-        for matchers in selectors {
-            if !self.caller.is_web_ui && matchers.as_slice() != all_series {
-                self.record_read(tenant, matchers, self.added_labels());
-            }
+        for matchers in selectors.iter().filter(|matchers| !self.is_browsing(matchers)) {
+            self.record_read(tenant, matchers, self.added_labels());
+        }
+    }
+
+    /// Records the selectors of a request for the values of `label`. With an empty `label`, the
+    /// request needs only one matching series.
+    pub(crate) fn record_values(&self, tenant: &TenantId, label: &str, selectors: &[Vec<Matcher>]) {
+        for matchers in selectors.iter().filter(|matchers| !self.is_browsing(matchers)) {
+            self.record_terms(tenant, label_value_terms(label, matchers, self.added_labels()));
         }
     }
 
     /// Records one selector for each tenant of the request.
     pub(crate) fn record_read(&self, tenant: &TenantId, read: &[Matcher], added: &[SourceLabel]) {
-        if let Some(terms) = terms(read, added).filter(|_| !self.caller.is_builtin) {
+        self.record_terms(tenant, terms(read, added));
+    }
+
+    fn record_terms(&self, tenant: &TenantId, terms: Option<Vec<Term<'_>>>) {
+        let is_builtin = self.caller.is_builtin || self.caller.is_remote_builtin;
+        if let Some(terms) = terms.filter(|_| !is_builtin) {
             self.tenants_of(tenant).iter().for_each(|one| self.last_queried.record(one, &terms));
         }
+    }
+
+    /// Returns whether a list request only shows which data exists.
+    fn is_browsing(&self, matchers: &[Matcher]) -> bool {
+        // A restricted user's request for all series has only the user's matchers.
+        self.caller.is_web_ui || matchers == self.caller.access_matchers.as_slice()
     }
 }

@@ -9,6 +9,10 @@ use varve_promql::source::SourceLabel;
 /// The label name, operator and value of a matcher.
 pub(crate) type Term<'a> = (&'a str, &'static str, &'a str);
 
+/// The operator of a term that names the label whose values a request has listed. Release 0.2.0
+/// ignores this term, and counts the other terms as a read.
+pub(super) const LISTED_LABEL_OP: &str = "values";
+
 /// Calls `visit` with the matchers of each read of a query, including its implicit reads.
 pub(crate) fn for_each_read(
     query: &Expr,
@@ -34,9 +38,7 @@ pub(crate) fn terms<'a>(
 ) -> Option<Vec<Term<'a>>> {
     let restrictive = matchers.iter().filter(|m| !matches_every_metric(m));
     // Keeping only the name gives all selectors of a metric one record.
-    let has_name = restrictive
-        .clone()
-        .any(|m| m.name() == METRIC_NAME && matches!(m.op(), MatchOp::Equal | MatchOp::Regex));
+    let has_name = matchers.iter().any(selects_names);
     let stored = |m: &'a Matcher| {
         let name = match added.iter().find(|label| label.sets(m.name())) {
             Some(label) if label.name() == m.name() => return None,
@@ -47,6 +49,27 @@ pub(crate) fn terms<'a>(
     };
     let kept = restrictive.filter(|m| !has_name || m.name() == METRIC_NAME);
     Some(kept.filter_map(stored).collect::<Vec<_>>()).filter(|terms| !terms.is_empty())
+}
+
+/// Returns the [`terms`] of a request for the values of `label`. Without a metric name, the request
+/// needs only the metrics that provide these values.
+pub(super) fn label_value_terms<'a>(
+    label: &'a str,
+    matchers: &'a [Matcher],
+    added: &'a [SourceLabel],
+) -> Option<Vec<Term<'a>>> {
+    let mut terms = terms(matchers, added)?;
+    if !matchers.iter().any(selects_names) {
+        let stored = added.iter().find(|one| one.sets(label)).map_or(label, SourceLabel::name);
+        terms.push((stored, LISTED_LABEL_OP, ""));
+    }
+    Some(terms)
+}
+
+fn selects_names(matcher: &Matcher) -> bool {
+    matcher.name() == METRIC_NAME
+        && matches!(matcher.op(), MatchOp::Equal | MatchOp::Regex)
+        && !matches_every_metric(matcher)
 }
 
 fn matches_every_metric(matcher: &Matcher) -> bool {

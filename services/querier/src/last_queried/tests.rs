@@ -1,5 +1,7 @@
 //! Tests for the record of queried selectors, with several queriers that share a bucket.
 
+use std::fs;
+
 use prometheus::Registry;
 use tempfile::TempDir;
 use varve_bucket::{BucketConfig, paths};
@@ -9,6 +11,7 @@ use varve_promql::parse::{Options, parse_expr};
 use varve_promql::source::SourceLabel;
 use varve_runtime::ManualClock;
 
+use super::pending_file::PendingLogs;
 use super::*;
 
 struct Fixture {
@@ -121,11 +124,59 @@ async fn pending_selectors_survive_a_crash() {
     assert_eq!(selectors, [(vec![Matcher::equal(METRIC_NAME, "a")], 1_000)]);
 }
 
+#[tokio::test]
+async fn pending_file_is_rewritten_only_when_most_of_it_is_obsolete() {
+    let (fixture, tenant) = (Fixture::new(), TenantId::anonymous());
+    let querier = fixture.querier();
+    let save = async |metric: &str| {
+        querier.record(&tenant, &[(METRIC_NAME, "=", metric)]);
+        querier.save().await;
+        fs::read(&querier.file).unwrap()
+    };
+    (0..100).for_each(|n| querier.record(&tenant, &[("pod", "=", &n.to_string())]));
+    let (before, after) = (save("a").await, save("b").await);
+    assert!(after.starts_with(&before) && after.len() < before.len() + 200);
+
+    // The bucket is unavailable, and the same selectors are recorded again in each hour.
+    for _ in 0..5 {
+        fixture.clock.advance(Duration::from_secs(3_600));
+        (0..100).for_each(|n| querier.record(&tenant, &[("pod", "=", &n.to_string())]));
+        assert!(save("a").await.len() < 3 * after.len());
+        assert_eq!(fixture.log().await.last_used, querier.read(&tenant).await.unwrap().last_used);
+    }
+}
+
+#[tokio::test]
+async fn interrupted_or_failed_append_loses_no_other_selector() {
+    let (fixture, tenant) = (Fixture::new(), TenantId::anonymous());
+    let save = async |querier: &LastQueried, metric: &str| {
+        querier.record(&tenant, &[(METRIC_NAME, "=", metric)]);
+        querier.save().await;
+    };
+    let querier = fixture.querier();
+    for metric in ["a", "b", "interrupted"] {
+        save(&querier, metric).await;
+    }
+    let bytes = fs::read(&querier.file).unwrap();
+    fs::write(&querier.file, &bytes[..bytes.len() - 10]).unwrap();
+
+    let restarted = fixture.querier();
+    save(&restarted, "c").await;
+    assert_eq!(fixture.log().await.selectors().count(), 3);
+    fs::remove_file(&restarted.file).unwrap();
+    fs::create_dir(&restarted.file).unwrap();
+    save(&restarted, "failed").await;
+    fs::remove_dir(&restarted.file).unwrap();
+    save(&restarted, "d").await;
+    let log = fixture.log().await;
+    assert_eq!((log.selectors().count(), log.complete_since()), (5, 1_000));
+}
+
 #[test]
 fn observed_period_excludes_every_time_with_unknown_reads() {
     const HOUR: i64 = 3_600_000;
     let (tenant, name) = (TenantId::anonymous(), |name| [(METRIC_NAME, "=", name)]);
-    let mut recorder = Recorder::new(0, Some(Vec::new()));
+    let mut recorder = Recorder::new(0, Some(PendingLogs::new()));
     recorder.record(&tenant, &name("a"), 10, false);
     assert_eq!(recorder.pending(&tenant).observed_since(), None, "an older release may be running");
     recorder.record(&tenant, &name("a"), 20, true);

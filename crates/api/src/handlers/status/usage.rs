@@ -4,7 +4,9 @@
 use axum::response::Response;
 use serde_json::{Value, json};
 use varve_model::{DAY_MS, METRIC_NAME, TimeRange};
-use varve_service::{StorageUsage, UnusedMetrics, UnusedMetricsQuery, UsageQuery, ValueUsage};
+use varve_service::{
+    BroadSelector, StorageUsage, UnusedMetrics, UnusedMetricsQuery, UsageQuery, ValueUsage,
+};
 
 use super::tsdb;
 use crate::request::form::Form;
@@ -41,11 +43,14 @@ pub(crate) async fn unused_metrics(
     let period_ms = positive_ms("period", form.get("period"))?.unwrap_or(DEFAULT_PERIOD_MS);
     let since_ms = state.clock.now_ms().saturating_sub(period_ms);
     let result = state.admin.unused_metrics(tenant, UnusedMetricsQuery { usage, since_ms }).await?;
-    Ok(query_success(result, |out, UnusedMetrics { usage, all_series, all_bytes, caveats }| {
+    Ok(query_success(result, |out, unused| {
+        let UnusedMetrics { usage, all_series, all_bytes, caveats, broad_selectors } = unused;
         let mut data = usage_json(usage);
         data["all"] = json!({"series": all_series, "bytes": all_bytes});
         data["complete"] = json!(caveats.is_empty());
         data["caveats"] = json!(caveats);
+        let to_json = |one: &BroadSelector| json!({"selector": one.text, "metrics": one.metrics});
+        data["broadSelectors"] = broad_selectors.iter().map(to_json).collect();
         out.push_str(&data.to_string());
     }))
 }

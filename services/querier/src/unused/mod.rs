@@ -1,17 +1,14 @@
 //! Finds the metrics that no query has read for a period and that no rule needs (decision 97).
 
-use std::collections::{BTreeSet, HashSet};
-use std::slice;
-use std::sync::Arc;
+mod needed;
 
-use futures::stream::{self, StreamExt, TryStreamExt};
+use std::collections::BTreeSet;
+use std::slice;
+
 use ulid::Ulid;
 use varve_model::date::CivilTime;
-use varve_model::{
-    Error, ErrorKind, METRIC_NAME, MatchOp, SCRAPE_REPORTS, TenantId, TimeRange, format,
-};
+use varve_model::{Error, ErrorKind, METRIC_NAME, TenantId, TimeRange, format};
 use varve_promql::parse::{Options, parse_expr};
-use varve_query::Session;
 use varve_service::{QueryResponse, UnusedMetrics, UnusedMetricsQuery};
 use varve_wire::nodes::node_label;
 use varve_wire::v1::{MetricUses, UnreachableNode};
@@ -20,12 +17,8 @@ use crate::Service;
 use crate::admission::Subject;
 use crate::last_queried::{SelectorLog, for_each_read, terms};
 use crate::sources::with_coverage;
-use crate::usage::{metric_names, needs_index, summarize};
-
-/// The metrics from which rulers restore alerts, and the name of series without a metric name.
-const RESERVED_NAMES: [&str; 3] = ["ALERTS", "ALERTS_FOR_STATE", ""];
-/// Number of selectors without a metric name that are resolved at the same time.
-const CONCURRENT_LOOKUPS: usize = 8;
+use crate::usage::summarize;
+use needed::{family, remove_used};
 
 /// The uses of a tenant's metrics that only the nodes of the cluster know.
 pub struct ClusterUses {
@@ -70,8 +63,10 @@ impl Service {
             let all_bytes = now.by_value.values().map(|metric| metric.bytes).sum();
 
             let mut unused = now.by_value.keys().map(|name| family(name).to_owned()).collect();
-            let range = TimeRange::new(since_ms.min(usage.range.start), TimeRange::ALL.end);
-            remove_used(&mut unused, &log, since_ms, &session, range).await?;
+            let period = TimeRange::new(since_ms.min(usage.range.start), TimeRange::ALL.end);
+            let used = log.used_since(since_ms).collect();
+            let broad_selectors =
+                remove_used(&mut unused, used, &session, period, usage.range).await?;
             now.by_value.retain(|name, _| unused.contains(family(name)));
             before.by_value.retain(|name, _| now.by_value.contains_key(name));
 
@@ -87,7 +82,8 @@ impl Service {
             }));
             caveats
                 .extend(session.coverage().omissions.require_complete().err().map(|e| e.message));
-            Ok(with_coverage(&session, UnusedMetrics { usage, all_series, all_bytes, caveats }))
+            let unused = UnusedMetrics { usage, all_series, all_bytes, caveats, broad_selectors };
+            Ok(with_coverage(&session, unused))
         };
         this.instrumented("unused_metrics", &tenant, Box::pin(search)).await
     }
@@ -117,51 +113,6 @@ impl Service {
         }
         Ok(log)
     }
-}
-
-/// Removes the `families` that Varve needs, or that have a metric in `range` that a selector has
-/// matched since `since_ms`.
-async fn remove_used(
-    families: &mut HashSet<String>,
-    log: &SelectorLog,
-    since_ms: i64,
-    session: &Arc<Session>,
-    range: TimeRange,
-) -> Result<(), Error> {
-    let mut remove = |name: &str| {
-        families.remove(family(name));
-    };
-    SCRAPE_REPORTS.into_iter().chain(RESERVED_NAMES).for_each(&mut remove);
-    let (all_names, _reservations) = metric_names(session, Vec::new(), range).await?;
-    let mut lookups = Vec::new();
-    for matchers in log.used_since(since_ms) {
-        match &matchers[..] {
-            [m] if m.name() == METRIC_NAME && m.op() == MatchOp::Equal => remove(m.value()),
-            _ if needs_index(&matchers) => lookups.push(metric_names(session, matchers, range)),
-            _ => {
-                let is_selected = |name: &&String| matchers.iter().all(|m| m.matches(name));
-                all_names.iter().filter(is_selected).for_each(|name| remove(name));
-                // Many regular expressions over many names must not block other tasks.
-                tokio::task::yield_now().await;
-            }
-        }
-    }
-    let mut lookups = stream::iter(lookups).buffer_unordered(CONCURRENT_LOOKUPS);
-    while !families.is_empty()
-        && let Some((names, _reservations)) = lookups.try_next().await?
-    {
-        names.iter().for_each(|name| _ = families.remove(family(name)));
-    }
-    Ok(())
-}
-
-/// Returns the name that all metrics of a classic histogram or summary share with its native form.
-fn family(mut name: &str) -> &str {
-    // The family's own name can also end with one of the suffixes.
-    while let Some((base, "bucket" | "count" | "sum")) = name.rsplit_once('_') {
-        name = base;
-    }
-    name
 }
 
 /// Returns the reason why reads since `since_ms` may be missing, if any.
