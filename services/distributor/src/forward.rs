@@ -192,11 +192,10 @@ impl Forwarder<'_> {
         needed
     }
 
-    /// Returns the limits of `series_groups` for the batch's new series.
+    /// Returns the limits of `series_groups`, with the overrides for the batch's new series.
     fn group_limits(&self, pending: &Pending) -> Vec<SeriesGroupLimits> {
         let limited = self.limits.series_groups.iter().filter(|grouping| grouping.has_limit());
-        let needed = limited.filter(|_| pending.new_series().next().is_some());
-        needed.map(|grouping| grouping.limits_for(pending.new_series())).collect()
+        limited.map(|grouping| grouping.limits_for(pending.new_series())).collect()
     }
 
     /// Waits for the response to an append, and retries transient errors until the request's

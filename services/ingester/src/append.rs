@@ -85,6 +85,11 @@ impl Ingester {
             // Boxing keeps the future of every append small.
             Box::pin(handover.wait_briefly()).await;
         }
+        // The seal that frees a full disk needs the groupings, so refused appends set them too.
+        if !request.series_groups.is_empty() {
+            let groupings = request.series_groups.iter().map(|limits| &limits.by);
+            hosted.partition.set_groupings(&request.tenant, groupings);
+        }
         self.check_disk(request.batch.len())?;
         self.check_unsealed(&hosted, &request.tenant)?;
         let admitted =
@@ -93,9 +98,10 @@ impl Ingester {
         // Append in a task, so that the batch keeps its permit until it is in the log, even if the
         // caller cancels.
         let partition = Arc::clone(&hosted.partition);
-        let shipped = EarlierSamples::new(self, &hosted, earlier_heads_until, handover);
-        let memory = ReplicaMemory { ingester: self.clone(), replica };
         let cpu = CpuShare::of(&request.tenant);
+        let target = (request.tenant, request.range_bits);
+        let shipped = EarlierSamples::new(self, &hosted, target, earlier_heads_until, handover);
+        let memory = ReplicaMemory { ingester: self.clone(), replica };
         let task = tokio::spawn(trace::inherit(async move {
             let ha_server = Some(request.ha_server).filter(|server| *server != 0);
             let context = AppendContext {

@@ -39,6 +39,8 @@ pub(crate) struct ShippedReads {
 pub(crate) struct EarlierSamples {
     ingester: Ingester,
     hosted: Arc<HostedReplica>,
+    /// The tenant of the append, and the number of leading bits of its hash range.
+    target: (String, u32),
     earlier_heads_until: i64,
     /// The handover of the tenant's series, if it was pending at the start of the append.
     handover: Option<SeriesHandover>,
@@ -54,7 +56,9 @@ impl ShippedSamples for EarlierSamples {
     }
 
     fn pending_handover(&self) -> Option<BoxFuture<'_, Result<(), HeadError>>> {
-        Some(self.handover.as_ref()?.wait().boxed())
+        let (tenant, range_bits) = &self.target;
+        let update = self.ingester.update_moved_series(&self.hosted, tenant, *range_bits);
+        update.or_else(|| Some(self.handover.as_ref()?.wait().boxed()))
     }
 }
 
@@ -62,12 +66,14 @@ impl EarlierSamples {
     pub(crate) fn new(
         ingester: &Ingester,
         hosted: &Arc<HostedReplica>,
+        target: (String, u32),
         earlier_heads_until: i64,
         handover: Option<SeriesHandover>,
     ) -> Self {
         Self {
             ingester: ingester.clone(),
             hosted: Arc::clone(hosted),
+            target,
             earlier_heads_until,
             handover,
         }

@@ -17,6 +17,7 @@ use crate::activity::EndedSeries;
 use crate::activity::ended::EndedHashes;
 use crate::activity::group_counts::GroupCounts;
 use crate::activity::page::INACTIVE;
+use crate::activity::released_groups::UnlabeledSeries;
 use crate::index::dictionary::{Dictionary, Pair};
 use crate::index::hash_counts::HashCounts;
 use crate::index::shared_labels::{PairKeys, SharedLabels, SharedPairs};
@@ -42,6 +43,8 @@ pub(crate) struct ActiveCounts {
     released: HashMap<u64, ReleasedSeries>,
     /// The number of series in `released` by hash range.
     released_hashes: HashCounts,
+    /// The groups of the series in `released` that were loaded without their labels.
+    pub(crate) unlabeled: UnlabeledSeries,
     ended: EndedHashes,
     /// The label pairs of `released`.
     released_pairs: SharedPairs,
@@ -86,7 +89,7 @@ impl ActiveCounts {
 
     /// Returns the memory that is charged for released series, in bytes.
     pub(crate) fn footprint(&self) -> u64 {
-        self.released_footprint + self.ended.footprint()
+        self.released_footprint + self.unlabeled.footprint() + self.ended.footprint()
     }
 
     /// Estimates the part of [`Self::footprint`] for the active series outside `range`.
@@ -164,7 +167,12 @@ impl ActiveCounts {
 
     /// Returns the label pairs of a released series, sorted by name, unless they are unknown.
     pub(crate) fn pairs_of_released(&self, hash: u64) -> Option<Vec<Pair>> {
-        Some(self.labels_of(self.released.get(&hash)?)?.iter().cloned().collect())
+        Some(self.labels_of_released(hash)?.iter().cloned().collect())
+    }
+
+    /// Returns the labels of a released series, unless they are unknown.
+    pub(crate) fn labels_of_released(&self, hash: u64) -> Option<SharedLabels<'_>> {
+        self.labels_of(self.released.get(&hash)?)
     }
 
     fn labels_of<'a>(&'a self, series: &'a ReleasedSeries) -> Option<SharedLabels<'a>> {
@@ -172,16 +180,24 @@ impl ActiveCounts {
     }
 
     /// Records a series that another head has handed over, and that this head lacks. An existing
-    /// record is kept, unless it is active and lacks its labels.
+    /// record only gains missing labels and newer writes.
     pub(crate) fn add_moved(&mut self, moved: &MovedSeries, keeps_labels: bool) {
         let hash = moved.labels.hash64();
         let age = moved.age.map(|age| age as usize).filter(|age| *age < INACTIVE);
-        let is_final = |known: &ReleasedSeries| age.is_none() || known.labels.is_some();
-        if self.released.get(&hash).is_some_and(is_final) || self.ended.contains(hash) {
+        if self.ended.contains(hash) {
             return;
         }
         let writer = Writer::from_u32(moved.writer);
         let end = SeriesEnd { newest: moved.newest, writer, interval: moved.interval };
+        if let Some(known) = self.released.get_mut(&hash) {
+            let Some(age) = age else { return };
+            if known.labels.is_some() || !keeps_labels {
+                if known.end.newest < end.newest {
+                    (known.age, known.end, known.is_reserved) = (age as u8, end, true);
+                }
+                return;
+            }
+        }
         let empty =
             ReleasedSeries { footprint: footprint::RECORD_BYTES, ..ReleasedSeries::default() };
         match age {
@@ -220,7 +236,7 @@ impl ActiveCounts {
         self.replace_released(hash, series);
     }
 
-    /// Records a released series of which only the hash is known. It is not counted in its groups.
+    /// Records a released series of which only the hash is known.
     pub(crate) fn add_released_hash(&mut self, hash: u64, is_active: bool) {
         if is_active {
             let footprint = footprint::RECORD_BYTES;
@@ -254,6 +270,8 @@ impl ActiveCounts {
             let labels = self.released_pairs.labels(&keys);
             self.groupings.iter_mut().for_each(|g| g.update_released(labels, hash, false));
             self.released_pairs.remove(keys);
+        } else if let Some(groups) = self.unlabeled.remove(hash) {
+            self.groupings.iter_mut().for_each(|g| g.update_unlabeled(&groups, hash, false));
         }
     }
 
@@ -268,7 +286,7 @@ impl ActiveCounts {
         }
     }
 
-    /// Returns the hash and the labels of each released series that counts in its groups.
+    /// Returns the hash and the labels of each released series whose labels are known.
     pub(crate) fn released_labels(&self) -> impl Iterator<Item = (u64, SharedLabels<'_>)> {
         self.released.iter().filter_map(|(hash, series)| Some((*hash, self.labels_of(series)?)))
     }

@@ -6,14 +6,14 @@
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
-use std::hash::{BuildHasher, Hash, Hasher};
-use std::sync::LazyLock;
+use std::hash::Hash;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
-use hashbrown::{DefaultHashBuilder, HashMap};
 use parking_lot::RwLock;
 use varve_model::{HashRange, Labels, TenantId};
+use xxhash_rust::xxh64::xxh64;
 
 use crate::index::Index;
 use crate::index::dictionary::{Dictionary, PairId};
@@ -117,6 +117,16 @@ impl GroupCounts {
         }
     }
 
+    /// Like [`Self::update_released`], for a series without labels. `groups` has the [`group_hash`] of
+    /// each of its groups. The groups of other groupings are counted too, but are never looked up.
+    pub(crate) fn update_unlabeled(&mut self, groups: &[u64], hash: u64, is_active: bool) {
+        if self.range.contains(hash) {
+            for group in groups {
+                update_count(&mut self.released, *group, is_active);
+            }
+        }
+    }
+
     /// Records that `periods` have passed. Returns whether the grouping is in use.
     pub(crate) fn advance(&mut self, periods: usize) -> bool {
         self.released.shrink_to_fit();
@@ -172,6 +182,9 @@ impl Tenant {
             for (hash, labels) in active.released_labels() {
                 grouping.update_released(labels, hash, true);
             }
+            for (hash, groups) in active.unlabeled.iter() {
+                grouping.update_unlabeled(groups, hash, true);
+            }
             active.groupings.push(grouping);
             active.groupings.len() - 1
         });
@@ -187,13 +200,10 @@ impl Tenant {
     }
 }
 
-/// Returns a hash of a group. `value` returns the value of a label. The hash function is random per
-/// process, so senders cannot cause collisions.
+/// Returns a hash of a group. `value` returns the value of a label. Manifests store the result,
+/// so the function must not change. A collision affects only the limits of the sender's own tenant.
 pub(crate) fn group_hash<'a>(by: &[String], value: impl Fn(&str) -> &'a str) -> u64 {
-    static HASHER: LazyLock<DefaultHashBuilder> = LazyLock::new(DefaultHashBuilder::default);
-    let mut hasher = HASHER.build_hasher();
-    by.iter().for_each(|name| (name, value(name)).hash(&mut hasher));
-    hasher.finish()
+    by.iter().fold(0, |hash, name| xxh64(value(name).as_bytes(), xxh64(name.as_bytes(), hash)))
 }
 
 /// Formats a group like a selector, for example `{cluster="eu-1"}`. `value` returns the value of a

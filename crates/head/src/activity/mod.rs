@@ -11,6 +11,7 @@ pub(crate) mod counts;
 mod ended;
 pub(crate) mod group_counts;
 pub(crate) mod page;
+pub(crate) mod released_groups;
 pub(crate) mod written_range;
 
 use parking_lot::RwLock;

@@ -16,9 +16,17 @@ use crate::state::State;
 pub(crate) struct RuleReserves(Mutex<HashMap<TenantId, HashSet<u64>>>);
 
 impl RuleReserves {
-    /// Returns whether a tenant's reserve has space for another series.
-    pub(crate) fn has_space(&self, tenant: &TenantId, limits: &AppendLimits) -> bool {
-        (self.0.lock().get(tenant).map_or(0, HashSet::len) as u64) < limits.rule_reserve
+    /// Returns whether a tenant's reserve has space for a series. A series keeps its space if its
+    /// batch is checked again.
+    pub(crate) fn has_space(
+        &self,
+        tenant: &TenantId,
+        labels: &Labels,
+        limits: &AppendLimits,
+    ) -> bool {
+        self.0.lock().get(tenant).is_none_or(|hashes| {
+            (hashes.len() as u64) < limits.rule_reserve || hashes.contains(&label_hash(labels))
+        })
     }
 
     /// Records that a series uses a tenant's reserve.

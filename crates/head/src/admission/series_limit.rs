@@ -136,8 +136,8 @@ fn check(
             let uses_reserve = limits.rule_reserve > 0
                 && series >= limits.max_series.saturating_sub(limits.rule_reserve);
             // Returning series above the limit must not displace rule results from their reserve.
-            let fits_reserve =
-                uses_reserve && inner.admission.rule_reserves.has_space(&batch.tenant, limits);
+            let fits_reserve = uses_reserve
+                && inner.admission.rule_reserves.has_space(&batch.tenant, labels, limits);
             let tenant_factor = if fits_reserve { RETURNING_SERIES_LIMIT_FACTOR } else { factor };
             if limits.max_series > 0 && series >= limits.max_series.saturating_mul(tenant_factor) {
                 skipped.insert(i, SkipReason::Refused(RefusalReason::SeriesLimit));

@@ -30,6 +30,21 @@ impl Partition {
         self.inner.shared.state.read().tenants.get(tenant).map_or(0, |t| t.written.count())
     }
 
+    /// Sets the labels of each entry of a tenant's `series_groups`. Later seals of this replica store
+    /// these groups of the released series, so that a restart counts them even without their labels.
+    pub fn set_groupings<'a>(
+        &self,
+        tenant: &str,
+        groupings: impl Iterator<Item = &'a Vec<String>> + Clone,
+    ) {
+        let state = &self.inner.shared.state;
+        let is_known =
+            state.read().groupings.get(tenant).is_some_and(|known| groupings.clone().eq(known));
+        if !is_known {
+            state.write().groupings.insert(tenant.to_owned(), groupings.cloned().collect());
+        }
+    }
+
     /// Returns the `limit` groups by the labels `by` that have the most active series in `range`, in
     /// no particular order. Each item is a name such as `{cluster="eu-1"}` and the number of series.
     /// Only the first call for `by` and `range` visits the series.

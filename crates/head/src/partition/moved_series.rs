@@ -43,12 +43,22 @@ pub struct MovedSeriesReader {
     inner: Arc<Inner>,
     tenant: TenantId,
     range: HashRange,
+    /// The log index up to which the receiver has the series already.
+    after: Option<u64>,
+    index: u64,
     pages: std::vec::IntoIter<u64>,
     /// The references of the remaining series of the current page.
     references: Vec<u64>,
     /// The hashes of the remaining released series. They are listed after the last page, because a
     /// concurrent sweep can add to them.
     released: Option<Vec<u64>>,
+}
+
+impl MovedSeriesReader {
+    /// Returns the index of the last log entry that all items reflect.
+    pub fn index(&self) -> u64 {
+        self.index
+    }
 }
 
 impl Iterator for MovedSeriesReader {
@@ -71,6 +81,9 @@ impl Iterator for MovedSeriesReader {
             drop(state);
             self.inner.admission.ha_dedup.set_intervals(&self.tenant, term, &mut moved);
             return Some(moved.into_iter().map(|(_, series)| series).collect());
+        }
+        if self.after.is_some_and(|after| tenant.series.unlisted_refresh <= after) {
+            return None;
         }
         let released = self.released.get_or_insert_with(|| {
             let hashes = tenant.active.released_labels().map(|(hash, _)| hash);
@@ -131,14 +144,29 @@ impl Tenant {
 impl Partition {
     /// Returns a tenant's series in `range` that are active or have ended recently, in no particular
     /// order. A series may appear twice.
-    pub fn moved_series(&self, tenant: &TenantId, range: HashRange) -> MovedSeriesReader {
+    ///
+    /// `after` is the [`MovedSeriesReader::index`] of an earlier call on any replica. The result then
+    /// omits most series whose age no later entry has lowered.
+    pub fn moved_series(
+        &self,
+        tenant: &TenantId,
+        range: HashRange,
+        after: Option<u64>,
+    ) -> MovedSeriesReader {
         let state = self.inner.shared.state.read();
         let has_series = |one: &&Tenant| one.hash_range().is_some_and(|held| held.overlaps(range));
-        let pages = state.tenants.get(tenant).filter(has_series).map(|one| one.series.pages());
+        let pages = state.tenants.get(tenant).filter(has_series).map(|one| {
+            match after.filter(|after| one.series.unlisted_refresh <= *after) {
+                Some(after) => one.series.pages_refreshed_after(after),
+                None => one.series.pages(),
+            }
+        });
         MovedSeriesReader {
             inner: Arc::clone(&self.inner),
             tenant: tenant.clone(),
             range,
+            after,
+            index: state.applied,
             pages: pages.unwrap_or_default().into_iter(),
             references: Vec::new(),
             released: None,
@@ -149,7 +177,7 @@ impl Partition {
     /// again if the other head has newer samples.
     ///
     /// An active series counts toward the series limits of this replica, which do not refuse it. The
-    /// records expire after at most 20 minutes, and the next seal stores only their hashes.
+    /// records expire after at most 20 minutes, and the next seal stores only hashes of them.
     ///
     /// The records are charged to [`Partition::series_memory`]. Without `keeps_labels`, each takes
     /// less than 100 bytes, but the series does not count toward the limits per metric and group.

@@ -14,6 +14,7 @@ use std::sync::Arc;
 use varve_disk::Disk;
 
 use crate::activity::page::INACTIVE;
+use crate::activity::released_groups::UnlabeledSeries;
 use crate::chunk::file::SealFile;
 use crate::seal::activity::SealedActivity;
 use crate::seal::load_chunks::load_chunk_files;
@@ -95,11 +96,15 @@ pub(crate) fn load(
         tenant.released_at = stored.released_at;
         tenant.released_cuts = stored.released_cuts;
 
-        let SealedActivity { inactive, released_active, released_inactive } = stored.activity;
+        let SealedActivity { inactive, released_active, released_inactive, released_groups } =
+            stored.activity;
+        let unlabeled = UnlabeledSeries::new(&released_active, &released_groups);
         has_released |= !released_active.is_empty();
         for (hashes, is_active) in [(released_active, true), (released_inactive, false)] {
             hashes.into_iter().for_each(|hash| tenant.active.add_released_hash(hash, is_active));
         }
+        tenant.active.unlabeled = unlabeled;
+        tenant.series.unlisted_refresh = manifest.index;
         inactive_series.push(inactive);
     }
     let listed: u64 = manifest.series.iter().map(|(_, count)| count).sum();

@@ -263,6 +263,7 @@ mod tests {
                 inactive: vec![3, 70],
                 released_active: vec![0, u64::MAX],
                 released_inactive: Vec::new(),
+                released_groups: BTreeMap::from([(5, vec![0, 1]), (u64::MAX, vec![1])]),
             },
         };
         let tenants = BTreeMap::from([(tenant, state)]);

@@ -19,6 +19,8 @@ pub(crate) const PAGES_PER_LOCK: usize = if cfg!(test) { 1 } else { 32 };
 pub(crate) struct SeriesMap {
     pages: HashMap<u64, Page>,
     len: usize,
+    /// An upper bound on the [`PageActivity::refresh`] of the series that were removed or loaded.
+    pub(crate) unlisted_refresh: u64,
 }
 
 /// The series of 64 consecutive references.
@@ -148,6 +150,7 @@ impl SeriesMap {
         let page = self.pages.get_mut(&number)?;
         let series = page.series.remove(page.at(reference).ok()?);
         page.present &= !bit(reference);
+        self.unlisted_refresh = self.unlisted_refresh.max(page.activity.refresh);
         self.len -= 1;
         if page.series.is_empty() {
             self.pages.remove(&number);
@@ -167,6 +170,12 @@ impl SeriesMap {
         let mut pages: Vec<u64> = self.pages.keys().copied().collect();
         pages.sort_unstable();
         pages
+    }
+
+    /// Returns the numbers of the pages whose [`PageActivity::refresh`] is after the log entry `index`.
+    pub(crate) fn pages_refreshed_after(&self, index: u64) -> Vec<u64> {
+        let refreshed = self.pages.iter().filter(|(_, page)| page.activity.refresh > index);
+        refreshed.map(|(number, _)| *number).collect()
     }
 
     /// Returns the series in `pages`. They are ordered by reference if `pages` is sorted.

@@ -112,7 +112,7 @@ impl Tenant {
         self.memory = self.memory.saturating_add_signed(grown);
         self.max_time = self.max_time.max(sample.time);
         windows.add_uncut(window_end(sample.time), 1);
-        if activity.set_age(reference, 0) {
+        if activity.record_write(reference, 0, index) {
             self.active.update(series, self.index.dictionary(), true);
         }
         true
@@ -183,7 +183,11 @@ impl Tenant {
         has_ended |= series.newest == newest_before
             && newest_before != i64::MIN
             && !activity.is_active(reference);
-        if activity.set_age(reference, if has_ended { INACTIVE } else { 0 }) {
+        // A new series has had the age 0 since its creation.
+        if newest_before == i64::MIN {
+            activity.refresh = index;
+        }
+        if activity.record_write(reference, if has_ended { INACTIVE } else { 0 }, index) {
             self.active.update(series, self.index.dictionary(), !has_ended);
         }
         Ok(outcome)

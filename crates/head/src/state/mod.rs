@@ -45,6 +45,9 @@ pub(crate) const ENDED: u64 = u64::MAX;
 /// The in-memory state of a partition.
 #[derive(Debug)]
 pub(crate) struct State {
+    /// The labels of each entry of `series_groups`, by tenant. They are not replicated, and only
+    /// [`crate::activity::released_groups`] reads them.
+    pub(crate) groupings: BTreeMap<String, Vec<Vec<String>>>,
     /// Index of the last applied entry. `term` is that entry's term.
     pub(crate) applied: u64,
     pub(crate) term: u64,
@@ -138,6 +141,7 @@ impl Command {
 impl Default for State {
     fn default() -> Self {
         Self {
+            groupings: BTreeMap::new(),
             applied: 0,
             term: 0,
             sealed: 0,

@@ -82,6 +82,8 @@ impl Job {
                 tenant.activity.released_inactive = active.released(false);
                 tenant.released = active.released_references();
             }
+            tenant.activity.released_groups =
+                activity::released_groups::collect(state, id, &tenant.activity.released_active);
         }
         let mut state = state.write();
         state.releasing.clear();

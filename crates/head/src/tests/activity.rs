@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use varve_disk::Crash;
+use varve_disk::{Crash, Disk};
 use varve_model::{HashRange, Labels, MatchOp, Matcher, TimeRange, stale_nan};
 use varve_runtime::Clock;
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use super::group_limit::{self, by, metric};
-use super::harness::{Fixture, HOUR, T0, tenant};
+use super::harness::{Fixture, HOUR, T0, dir, tenant};
 use crate::{AppendContext, AppendLimits, AppendOutcome};
 
 /// A partition whose series all belong to one metric and group, with a limit of ten series.
@@ -67,15 +67,19 @@ impl LimitedHead {
         self.fixture.partition.deactivate_idle_series().await.unwrap();
     }
 
-    /// Ships and releases all samples.
-    async fn release(&self) {
+    async fn ship(&self) {
         let (partition, id) = (&self.fixture.partition, tenant("t"));
         for key in partition.uncut() {
             let cut = partition.cut(key.window_end, true).await.unwrap().unwrap();
             partition.shipped(&cut, BTreeMap::from([(id.clone(), 7)])).await.unwrap();
         }
-        partition.release().await.unwrap();
-        assert_eq!(partition.stats().tenants[&id].series, 0);
+    }
+
+    /// Ships and releases all samples.
+    async fn release(&self) {
+        self.ship().await;
+        self.fixture.partition.release().await.unwrap();
+        assert_eq!(self.fixture.partition.stats().tenants[&tenant("t")].series, 0);
     }
 
     /// Deletes the samples in `range` of the series whose ID matches `pattern`.
@@ -330,4 +334,65 @@ async fn series_that_a_shipment_has_released_keep_their_places_after_a_restart()
             assert_eq!(head.write(0..10).await, 10);
         }
     }
+}
+
+#[tokio::test]
+async fn released_series_keep_their_places_after_a_seal_frees_a_full_disk() {
+    for is_sealed in [false, true] {
+        for mut head in limited_heads().await {
+            let partition = &head.fixture.partition;
+            partition.set_groupings("t", head.limits.groups.iter().map(|limits| &limits.by));
+            head.write(0..8).await;
+            if is_sealed {
+                partition.seal().await.unwrap();
+            }
+            head.ship().await;
+            partition.seal_low_space().await.unwrap();
+            let files = head.fixture.disk.list(&dir()).unwrap();
+            assert_eq!(files, ["manifest"], "the seal keeps no labels");
+            head = head.restart().await;
+            assert_eq!(head.write(10..11).await, 1);
+            // The next seal has neither the labels nor the groupings.
+            head.fixture.partition.seal().await.unwrap();
+            head = head.restart().await;
+            assert_eq!(head.write(20..30).await, 1);
+            assert_eq!(head.write(0..4).await, 4);
+            assert_eq!(head.write(30..40).await, 0);
+            head.end(0..2).await;
+            assert_eq!(head.write(30..40).await, 2, "a series that has returned counts once");
+            head.wait_minutes(20).await;
+            assert_eq!(head.write(40..60).await, 10);
+        }
+    }
+}
+
+#[tokio::test]
+async fn repeated_handover_has_only_the_series_that_were_refreshed() {
+    let mut head = LimitedHead { fixture: Fixture::new(1).await, limits: AppendLimits::default() };
+    let mut after = None;
+    let mut changes = |head: &LimitedHead| {
+        let reader = head.fixture.partition.moved_series(&tenant("t"), HashRange::ALL, after);
+        after = Some(reader.index());
+        reader.flatten().count()
+    };
+    // The references start at 1, so these series fill the first page.
+    head.write(0..63).await;
+    assert_eq!(changes(&head), 63);
+    head.write(0..63).await;
+    head.fixture.partition.seal().await.unwrap();
+    assert_eq!(changes(&head), 0);
+    head.write(0..65).await;
+    assert_eq!(changes(&head), 2);
+    head.wait_minutes(5).await;
+    head.write(63..65).await;
+    assert_eq!(changes(&head), 2);
+
+    head.write(65..66).await;
+    head.fixture.partition.seal().await.unwrap();
+    head = head.restart().await;
+    assert_eq!(changes(&head), 66, "a restart loses the indexes of sealed writes");
+    head.write(66..67).await;
+    head.release().await;
+    assert_eq!(changes(&head), 67, "a released series has no page");
+    assert_eq!(changes(&head), 0);
 }

@@ -25,7 +25,7 @@ impl Fixture {
     }
 
     pub(super) fn hand_over(&self, to: &Self, range: HashRange) {
-        for series in self.partition.moved_series(&tenant("t"), range) {
+        for series in self.partition.moved_series(&tenant("t"), range, None) {
             to.partition.add_moved_series(&tenant("t"), &series, true);
         }
     }
@@ -75,7 +75,7 @@ async fn series_with_large_labels_are_handed_over_in_small_items() {
     old.hand_over(&new, HashRange::ALL);
     assert_eq!(new.counted_series(), 10);
     for head in [&old, &new] {
-        let items = head.partition.moved_series(&tenant("t"), HashRange::ALL);
+        let items = head.partition.moved_series(&tenant("t"), HashRange::ALL, None);
         let sizes: Vec<usize> = items.map(|item| item.len()).collect();
         assert_eq!(sizes.iter().sum::<usize>(), 10);
         assert!(sizes.iter().all(|size| size * value.len() < 512 << 10), "{sizes:?}");
@@ -157,7 +157,7 @@ async fn handover_after_a_restart_restores_the_counts_per_metric() {
 #[tokio::test]
 async fn series_without_labels_need_little_memory_and_are_never_refused() {
     let (old, new) = heads().await;
-    for series in old.partition.moved_series(&tenant("t"), HashRange::ALL) {
+    for series in old.partition.moved_series(&tenant("t"), HashRange::ALL, None) {
         new.partition.add_moved_series(&tenant("t"), &series, false);
     }
     assert_eq!(new.counted_series(), 200);

@@ -3,12 +3,16 @@
 //!
 //! Every replica runs one handover per tenant and process, so the result needs no log entry and
 //! survives a leader change or a restart. A leader runs another handover after a [`merge`], and every
-//! replica runs one when writes resume after a pause. Handovers run in the background. This module
-//! decides when they start, and how long appends wait for them.
+//! replica runs one when writes resume after a pause. These handovers keep the counts and the HA
+//! writers current. Refusals do not depend on them, because an [`update`] precedes each refusal.
+//!
+//! Handovers run in the background. This module decides when they start, and how long appends wait for
+//! them.
 
 mod merge;
 mod receive;
 mod send;
+mod update;
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
@@ -51,13 +55,26 @@ pub(crate) struct SeriesHandover {
     pending_until: Instant,
     /// A token that is canceled when no further series are expected soon.
     settled: CancellationToken,
+    /// A token that is canceled when the handover has completed or given up, before `settled`.
+    ended: CancellationToken,
     /// The start in milliseconds since the Unix epoch, which is set once all series have arrived.
     complete_as_of: Arc<OnceLock<i64>>,
+}
+
+/// The heads from which a handover requests series.
+struct HandoverSources {
+    /// The partitions to request in addition to the earlier heads.
+    removed: BTreeSet<u32>,
+    /// Whether the handover is an [`update`].
+    is_update: bool,
 }
 
 /// The state that decides when a replica starts the next handover of one tenant.
 pub(crate) struct TenantHandovers {
     latest: SeriesHandover,
+    update: Option<SeriesHandover>,
+    /// The log index of the latest complete response of each group, by the number of the group.
+    received: HashMap<u64, u64>,
     ranges: RangeHistory,
     /// Whether the writes have paused since the latest handover ended.
     is_outdated: bool,
@@ -68,10 +85,13 @@ impl SeriesHandover {
         Instant::now() < self.pending_until && !self.settled.is_cancelled()
     }
 
+    fn is_running(&self) -> bool {
+        !self.ended.is_cancelled()
+    }
+
     /// Returns whether the handover has ended, and is older than a pause.
     fn may_be_repeated(&self) -> bool {
-        let is_complete = self.complete_as_of.get().is_some();
-        self.started.elapsed() >= if is_complete { PAUSE } else { HANDOVER_TIMEOUT }
+        !self.is_running() && self.started.elapsed() >= PAUSE
     }
 
     fn if_pending(&self) -> Option<Self> {
@@ -121,9 +141,10 @@ impl Ingester {
             return known.latest.if_pending();
         }
         let id = TenantId::new(tenant).ok()?;
-        let removed_for = |ranges: &mut RangeHistory| {
+        let sources_for = |ranges: &mut RangeHistory| {
             let merged = range_bits.filter(|bits| ranges.update(*bits));
-            merged.map(|bits| self.removed_partitions(hosted, &id, bits)).unwrap_or_default()
+            let removed = merged.map(|bits| self.removed_partitions(hosted, &id, bits));
+            HandoverSources { removed: removed.unwrap_or_default(), is_update: false }
         };
         let deadline = |is_repeated: bool| {
             Instant::now() + if is_repeated { MAX_REPEAT_PENDING_TIME } else { MAX_PENDING_TIME }
@@ -131,10 +152,12 @@ impl Ingester {
         let mut handovers = hosted.series_handovers.write();
         let known = handovers.entry(tenant.to_owned()).or_insert_with(|| {
             let mut ranges = RangeHistory::default();
-            let removed = removed_for(&mut ranges);
+            let sources = sources_for(&mut ranges);
             let until = deadline(hosted.initial_tenants.contains(tenant));
             TenantHandovers {
-                latest: self.start_handover(hosted, id.clone(), removed, until),
+                latest: self.start_handover(hosted, id.clone(), sources, until),
+                update: None,
+                received: HashMap::new(),
                 ranges,
                 is_outdated: false,
             }
@@ -142,37 +165,37 @@ impl Ingester {
         // The first append of a new leader does not show whether the merge is recent.
         let has_resumed = std::mem::take(&mut known.is_outdated);
         let mut until = deadline(known.ranges.latest.is_none() && !has_resumed);
-        let removed = removed_for(&mut known.ranges);
-        if has_resumed || !removed.is_empty() {
+        let sources = sources_for(&mut known.ranges);
+        if has_resumed || !sources.removed.is_empty() {
             if known.latest.is_pending() {
                 until = until.max(known.latest.pending_until);
             }
-            known.latest = self.start_handover(hosted, id, removed, until);
+            known.latest = self.start_handover(hosted, id, sources, until);
         }
         known.latest.if_pending()
     }
 
-    /// Starts a handover from the earlier heads and from the partitions in `removed`.
     fn start_handover(
         &self,
         hosted: &Arc<HostedReplica>,
         tenant: TenantId,
-        removed: BTreeSet<u32>,
+        sources: HandoverSources,
         pending_until: Instant,
     ) -> SeriesHandover {
-        let settled = CancellationToken::new();
-        let guard = settled.clone().drop_guard();
+        let (ended, settled) = (CancellationToken::new(), CancellationToken::new());
+        let guards = (ended.clone().drop_guard(), settled.clone().drop_guard());
         let handover = SeriesHandover {
             started: Instant::now(),
             pending_until,
             settled,
+            ended,
             complete_as_of: Arc::default(),
         };
-        if !removed.is_empty() || !self.earlier_groups(hosted, tenant.as_str()).is_empty() {
+        if !self.source_groups(hosted, tenant.as_str(), &sources).is_empty() {
             let (ingester, hosted, handover) = (self.clone(), Arc::clone(hosted), handover.clone());
             varve_runtime::spawn(async move {
-                let _guard = guard;
-                let receive = ingester.receive_series(&hosted, &tenant, &removed, &handover);
+                let _guards = guards;
+                let receive = ingester.receive_series(&hosted, &tenant, &sources, &handover);
                 let _ = timeout(HANDOVER_TIMEOUT, ingester.stop.run_until_cancelled(receive)).await;
             });
         }

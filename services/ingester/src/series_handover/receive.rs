@@ -17,7 +17,7 @@ use varve_wire::v1::ingest_client::IngestClient;
 use varve_wire::v1::ingest_server::Ingest;
 use varve_wire::{convert, v1};
 
-use super::{HandoverFrames, SeriesHandover};
+use super::{HandoverFrames, HandoverSources, SeriesHandover};
 use crate::Ingester;
 use crate::error::Result;
 use crate::hosted::HostedReplica;
@@ -39,30 +39,46 @@ const MIN_GROUP_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_GROUP_BACKOFF: Duration = Duration::from_secs(60);
 
 impl Ingester {
-    /// Receives a tenant's series from the partitions in `removed` and from all earlier heads of
-    /// `hosted`. Retries until every head has responded or the partition has moved. Settles `handover`
-    /// if the memory is full, or if only groups that have shipped are missing.
+    /// Returns the groups from which a handover requests series. The latest heads come first.
+    pub(super) fn source_groups(
+        &self,
+        hosted: &HostedReplica,
+        tenant: &str,
+        sources: &HandoverSources,
+    ) -> Vec<Arc<Group>> {
+        let is_removed = |group: &&Arc<Group>| sources.removed.contains(&group.partition);
+        let mut groups: Vec<Arc<Group>> =
+            self.topology.borrow().groups().filter(is_removed).cloned().collect();
+        groups.extend(self.earlier_groups(hosted, tenant));
+        // A group that has shipped gains no series, and its nodes may have left the cluster.
+        groups.retain(|group| !(sources.is_update && group.has_shipped));
+        groups
+    }
+
+    /// Receives a tenant's series from `sources`. Retries until every head has responded or the
+    /// partition has moved. Settles `handover` if the memory is full, or if only groups that have
+    /// shipped are missing.
     pub(super) async fn receive_series(
         &self,
         hosted: &HostedReplica,
         tenant: &TenantId,
-        removed: &BTreeSet<u32>,
+        sources: &HandoverSources,
         handover: &SeriesHandover,
     ) {
         let (mut received, mut backoff) = (BTreeSet::new(), MIN_GROUP_BACKOFF);
         let (settled, mut has_warned, started_ms) = (&handover.settled, false, self.clock.now_ms());
         while self.is_current(hosted) {
             let (mut failure, mut is_pending) = (None, false);
-            // The first record of a series is kept, and the latest heads come first.
-            let mut groups: Vec<Arc<Group>> = self.topology.borrow().groups().cloned().collect();
-            groups.retain(|group| removed.contains(&group.partition));
-            groups.extend(self.earlier_groups(hosted, tenant.as_str()));
-            for group in groups {
+            for group in self.source_groups(hosted, tenant.as_str(), sources) {
                 if received.contains(&group.number()) {
                     continue;
                 }
-                match self.receive_from(&group, hosted, tenant, settled).await {
-                    Ok(()) => _ = received.insert(group.number()),
+                let after = hosted.received_index(tenant, &group).filter(|_| sources.is_update);
+                match self.receive_from((&group, after), hosted, tenant, settled).await {
+                    Ok(index) => {
+                        hosted.set_received_index(tenant, &group, index);
+                        received.insert(group.number());
+                    }
                     Err(error) => {
                         // The nodes of a group that has shipped may have left the cluster.
                         is_pending |= !group.has_shipped;
@@ -91,13 +107,15 @@ impl Ingester {
         }
     }
 
+    /// Receives the series of one group, or only the changes since the log index `after`. Returns the
+    /// log index of the response, or 0 if it is unknown.
     async fn receive_from(
         &self,
-        group: &Group,
+        (group, after): (&Group, Option<u64>),
         hosted: &HostedReplica,
         tenant: &TenantId,
         settled: &CancellationToken,
-    ) -> Result<(), ReadError> {
+    ) -> Result<u64, ReadError> {
         // Only the distributors know the current range. The largest range contains it.
         let available = self.topology.borrow().partitions();
         let range = TenantRanges::ending_with(tenant.as_str(), available, hosted.id)
@@ -107,13 +125,23 @@ impl Ingester {
             hash_range: convert::hash_range(range),
             ..convert::scope(tenant, TimeRange::ALL)
         };
-        let opened = timeout(RESPONSE_TIMEOUT, self.request_from_group(group, &scope)).await?;
-        let Some(mut frames) = opened? else { return Ok(()) };
+        let request = v1::HandOverRequest { scope: Some(scope), replica: 0, after_index: after };
+        let opened = timeout(RESPONSE_TIMEOUT, self.request_from_group(group, &request)).await?;
+        let Some(mut frames) = opened? else { return Ok(0) };
+        let mut index = None;
         loop {
             let Some(frame) = timeout(RESPONSE_TIMEOUT, frames.next()).await? else {
-                return Ok(());
+                return Ok(index.unwrap_or(0));
             };
             let (frame, partition, id) = (frame?, Arc::clone(&hosted.partition), tenant.clone());
+            index = index.or(frame.index);
+            if let (None, Some(after)) = (index, after) {
+                // Release 0.2.0 would send all series again before each refusal.
+                return Ok(after);
+            }
+            if frame.series.is_empty() {
+                continue;
+            }
             let ingester = self.clone();
             let add = move || ingester.add_frame(&partition, &id, frame);
             if !paced(CpuShare::of(tenant.as_str()), "series handover", add).await? {
@@ -128,12 +156,12 @@ impl Ingester {
     async fn request_from_group(
         &self,
         group: &Group,
-        scope: &v1::Scope,
+        request: &v1::HandOverRequest,
     ) -> Result<Option<HandoverFrames>, Status> {
         let mut responses = FuturesUnordered::new();
         for member in &group.members {
             if !member.is_removed() {
-                responses.push(self.request_with_retries(member, scope));
+                responses.push(self.request_with_retries(member, request));
             }
         }
         let mut without_data = 0;
@@ -156,11 +184,11 @@ impl Ingester {
     async fn request_with_retries(
         &self,
         member: &GroupMember,
-        scope: &v1::Scope,
+        request: &v1::HandOverRequest,
     ) -> Result<HandoverFrames, Status> {
         let (deadline, mut backoff) = (Instant::now() + MEMBER_RETRY_PERIOD, MIN_MEMBER_BACKOFF);
         loop {
-            match self.request_from_member(member, scope).await {
+            match self.request_from_member(member, request).await {
                 Err(status) if status.code() != Code::NotFound && Instant::now() < deadline => {}
                 response => return response,
             }
@@ -172,9 +200,9 @@ impl Ingester {
     async fn request_from_member(
         &self,
         member: &GroupMember,
-        scope: &v1::Scope,
+        request: &v1::HandOverRequest,
     ) -> Result<HandoverFrames, Status> {
-        let request = v1::HandOverRequest { scope: Some(scope.clone()), replica: member.replica };
+        let request = v1::HandOverRequest { replica: member.replica, ..request.clone() };
         if member.address == self.address {
             return Ok(Ingest::hand_over(self, Request::new(request)).await?.into_inner());
         }
@@ -197,9 +225,21 @@ impl Ingester {
             series.push(MovedSeries { labels, age, newest, writer, interval });
         }
         let Some(keeps_labels) = self.has_memory_for_moved_labels() else {
-            return Ok(series.is_empty());
+            return Ok(false);
         };
         partition.add_moved_series(tenant, &series, keeps_labels);
         Ok(true)
+    }
+}
+
+impl HostedReplica {
+    fn received_index(&self, tenant: &TenantId, group: &Group) -> Option<u64> {
+        self.series_handovers.read().get(tenant.as_str())?.received.get(&group.number()).copied()
+    }
+
+    fn set_received_index(&self, tenant: &TenantId, group: &Group, index: u64) {
+        if let Some(known) = self.series_handovers.write().get_mut(tenant.as_str()) {
+            known.received.insert(group.number(), index);
+        }
     }
 }

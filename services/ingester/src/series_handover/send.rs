@@ -37,14 +37,16 @@ impl Ingester {
             return Err(IngesterError::NoLeader(hosted.id));
         }
         let cpu = CpuShare::of(tenant.as_str());
-        let open = move || Ok(hosted.partition.moved_series(&tenant, range));
+        let open = move || Ok(hosted.partition.moved_series(&tenant, range, request.after_index));
         let reader = blocking("series handover", open).await?;
+        let first = v1::HandOverFrame { index: Some(reader.index()), ..Default::default() };
         let frames = stream::try_unfold(reader, move |mut reader| {
             paced(cpu.clone(), "series handover", move || {
                 Ok(next_frame(&mut reader).map(|frame| (frame, reader)))
             })
         });
-        Ok(Some(frames.map(|frame| frame.map_err(Status::from)).boxed()))
+        let frames = frames.map(|frame| frame.map_err(Status::from));
+        Ok(Some(stream::iter([Ok(first)]).chain(frames).boxed()))
     }
 }
 

@@ -116,6 +116,21 @@ async fn series_keep_their_places_if_a_removed_partition_is_used_again() {
 }
 
 #[tokio::test]
+async fn series_keep_their_places_if_the_partition_count_changes_without_a_pause() {
+    let (node, (first, fourth)) = (Node::new(&ALL_PARTITIONS), first_and_fourth_partition());
+    let live = node.start().await;
+    assert_eq!(refused(&live, (fourth, 0), 5, 0..8).await, 3);
+    // The range of each partition's appends never changes, so neither can detect the changes.
+    for (round, (from, to)) in (1..).zip([(first, fourth), (fourth, first)].repeat(3)) {
+        let created = round * 10..round * 10 + 5;
+        live.append(from, &series(created.clone(), &[0])).await.unwrap();
+        assert_eq!(refused(&live, (to, 0), 5, created).await, 0, "round {round}");
+        assert_eq!(refused(&live, (to, 0), 5, 100..103).await, 3, "round {round}");
+    }
+    live.stop().await;
+}
+
+#[tokio::test]
 async fn moved_series_are_not_refused_while_their_earlier_leader_does_not_respond() {
     let (old, new) = first_and_fourth_partition();
     let (old_node, node) = (Node::new(&ALL_PARTITIONS), Node::new(&[new]));

@@ -45,9 +45,9 @@ pub trait ShippedSamples: Sync {
     /// [`crate::HeadError::HaReadsBusy`] if the samples can be read later.
     fn read(&self, query: ShippedQuery) -> BoxFuture<'_, Result<Vec<EncodedSeries>>>;
 
-    /// Returns a future that waits for the handover of the tenant's series, if the handover was
-    /// pending when the append started. A series that seems new may then be a moved series. The
-    /// future fails with [`crate::HeadError::HandoverPending`] if no series may be refused yet.
+    /// Returns a future that waits until the head has the tenant's series from all other heads, or
+    /// `None` if there are no other heads. Until then, a series that seems new may be a moved series.
+    /// The future fails with [`crate::HeadError::HandoverPending`] if no series may be refused yet.
     fn pending_handover(&self) -> Option<BoxFuture<'_, Result<()>>> {
         None
     }
