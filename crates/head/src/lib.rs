@@ -48,6 +48,7 @@ pub use metrics::Metrics;
 pub use outcome::{AppendOutcome, Refusal, RefusalReason};
 pub use partition::Partition;
 pub use partition::memory::MovedAwayMemory;
+pub use partition::moved_markers::MovedMarkersReader;
 pub use partition::moved_series::{MovedSeries, MovedSeriesReader};
 pub use read::cut::{CutRead, CutSeries};
 pub use read::disk_use::DiskUse;

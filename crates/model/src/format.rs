@@ -25,6 +25,9 @@ pub const COMPACT_SERIES: u32 = 6;
 /// The first cluster format in which all queriers record every kind of read. It changes no layout,
 /// but excludes release 0.2.0, which omits list requests and the inputs of `info`.
 pub const COMPLETE_QUERY_RECORD: u32 = 6;
+/// The first cluster format in which log entries and seals can have the stale markers that HA
+/// deduplication has dropped. Release 0.2.0 would reject such entries and seals.
+pub const DURABLE_MARKERS: u32 = 6;
 /// The newest cluster format of this release.
 pub const NEWEST: u32 = 6;
 /// A format for upgrade tests, which raises the version of all data and changes no layout.

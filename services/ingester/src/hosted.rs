@@ -22,6 +22,7 @@ use crate::Config;
 use crate::active::InactiveSeries;
 use crate::confirm::is_missing;
 use crate::error::{IngesterError, Result};
+use crate::replicas::catch_up_with_earlier_terms;
 use crate::series_handover::TenantHandovers;
 use crate::series_memory::EarlyShipment;
 use crate::ship::PendingBlocks;
@@ -146,7 +147,9 @@ impl HostedReplica {
     pub(crate) async fn store_dropped_markers(&self) {
         loop {
             tokio::time::sleep(MARKER_POLL_INTERVAL).await;
-            if let Err(error) = self.partition.store_dropped_markers().await {
+            if !(self.leads() && catch_up_with_earlier_terms(self).await) {
+                self.partition.expire_dropped_markers();
+            } else if let Err(error) = self.partition.store_dropped_markers().await {
                 tracing::debug!(partition = self.id, %error, "failed to store stale markers");
             }
         }

@@ -89,12 +89,12 @@ pub(crate) async fn append(
         inner.propose(EntryKind::Config, entry.encode()).await?;
     }
     let skipped = &mut checked.skipped;
-    let mut duplicates = None;
-    if let Some(server) = ha_server {
+    let (server, mut duplicates) = (ha_server.map(ServerId::of), None);
+    if let Some(server) = server {
         let sender = HaSender { server, pair: ha_pair, now_ms: inner.clock.now_ms(), shipped };
         let removal = inner.admission.ha_dedup.remove_duplicates(
             &inner.shared.state,
-            sender,
+            (sender, limits.range_bits),
             &mut batch,
             skipped,
         );
@@ -111,11 +111,12 @@ pub(crate) async fn append(
         && duplicates.as_ref().is_none_or(RemovedDuplicates::is_empty);
     let positions = (!is_unmodified).then(|| PositionMap::remove(skipped, &mut batch));
     let mut outcome = AppendOutcome::default();
-    if is_unmodified || !batch.series.is_empty() || !batch.metadata.is_empty() {
+    let markers = duplicates.as_mut().map(RemovedDuplicates::take_markers).unwrap_or_default();
+    let is_empty = batch.series.is_empty() && batch.metadata.is_empty() && markers.is_empty();
+    if is_unmodified || !is_empty {
         let encoded = if is_unmodified { bytes } else { batch.encode() };
-        let server = ha_server.map(ServerId::of);
         let delay = if limits.is_rule_result { Duration::ZERO } else { inner.entry_delay(&batch) };
-        let decoded = DecodedBatch { batch, server, removals: Some(checked.removals) };
+        let decoded = DecodedBatch { batch, server, markers, removals: Some(checked.removals) };
         outcome = inner.group_commit.append(encoded, decoded, (limits.range_bits, delay)).await?;
     }
     if let Some(positions) = positions {

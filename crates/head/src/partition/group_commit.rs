@@ -35,6 +35,7 @@ use crate::partition::Inner;
 use crate::partition::task::Shared;
 use crate::state::ApplyResult;
 use crate::state::decoded_batches::DecodedBatch;
+use crate::state::dropped_markers::DroppedMarker;
 use crate::state::entry::BatchesEntry;
 use crate::{AppendOutcome, HeadError, Result};
 
@@ -87,6 +88,7 @@ impl Queue {
 
 struct QueuedBatch {
     encoded: Bytes,
+    encoded_markers: Vec<u8>,
     decoded: DecodedBatch,
     samples: usize,
     is_wide: bool,
@@ -114,11 +116,13 @@ impl GroupCommit {
         let (reply, outcome) = oneshot::channel();
         let samples = decoded.batch.samples().max(decoded.batch.series.len());
         let is_wide = range_bits >= WIDE_RANGE_BITS;
-        let span = Span::current();
+        let (span, encoded_markers) =
+            (Span::current(), DroppedMarker::encode_all(&decoded.markers));
         let has_task = {
             let mut queue = self.queue.lock();
             queue.batches.push_back(QueuedBatch {
                 encoded,
+                encoded_markers,
                 decoded,
                 samples,
                 is_wide,
@@ -146,7 +150,8 @@ impl GroupCommit {
         let (group, is_full) = self.take_group();
         let is_wide = !is_full && group.iter().all(|batch| batch.is_wide);
         let wide_due = is_wide.then(|| Instant::now() + WIDE_ENTRY_INTERVAL);
-        let batches = group.iter().map(|batch| (batch.decoded.server, &batch.encoded[..]));
+        let batches =
+            group.iter().map(|b| (b.decoded.server, &b.encoded[..], &b.encoded_markers[..]));
         let payload = BatchesEntry(batches.collect()).encode();
         let spans = entry_spans(&group, payload.len());
         let (decoded, replies): (Vec<_>, Vec<_>) =
@@ -199,7 +204,7 @@ impl GroupCommit {
         let mut queue = self.queue.lock();
         let (mut bytes, mut samples) = (0, 0);
         let fitting = queue.batches.iter().take_while(|batch| {
-            bytes += batch.encoded.len() + BatchesEntry::MAX_OVERHEAD;
+            bytes += batch.encoded.len() + batch.encoded_markers.len() + BatchesEntry::MAX_OVERHEAD;
             samples += batch.samples;
             bytes <= max_bytes && samples <= MAX_GROUP_SAMPLES
         });

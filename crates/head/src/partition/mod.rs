@@ -2,12 +2,13 @@
 //!
 //! Every change goes through the log and is applied by [`task`]. Reads take a snapshot under a short
 //! lock. Sealing is implemented in [`sealing`]. Further methods are in [`activity`], [`cuts`],
-//! [`memory`] and [`moved_series`].
+//! [`memory`], [`moved_markers`] and [`moved_series`].
 
 pub(crate) mod activity;
 pub(crate) mod cuts;
 pub(crate) mod group_commit;
 pub(crate) mod memory;
+pub(crate) mod moved_markers;
 pub(crate) mod moved_series;
 pub(crate) mod pending_proposals;
 pub(crate) mod replay;

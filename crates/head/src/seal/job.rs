@@ -14,6 +14,7 @@ use crate::seal::activity::SealedActivity;
 use crate::series::writer::WriterRuns;
 use crate::state::State;
 use crate::state::digest::PartialDigest;
+use crate::state::dropped_markers::DroppedMarker;
 use crate::state::tenant::Tenant;
 use crate::state::windows::Windows;
 
@@ -26,6 +27,7 @@ pub(crate) struct Job {
     pub(crate) next_reference: u64,
     pub(crate) windows: Windows,
     pub(crate) tenants: BTreeMap<TenantId, TenantJob>,
+    pub(crate) dropped_markers: BTreeMap<TenantId, Vec<DroppedMarker>>,
     /// The file table slot for the new chunk file, or `None` if the table is full.
     pub(crate) slot: Option<u16>,
     /// Whether disk space is low. If so, the seal does not merge chunks, and drops the labels of
@@ -83,6 +85,7 @@ impl Job {
             next_reference: state.next_reference,
             windows: state.windows.clone(),
             tenants: state.tenants.iter().map(tenant).collect(),
+            dropped_markers: state.markers_to_seal(),
             slot: state.files.free(),
             low_space: false,
             digest: Some(digest),

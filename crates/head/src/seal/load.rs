@@ -123,6 +123,9 @@ pub(crate) fn load(
     for (tenant, inactive) in state.tenants.values_mut().zip(inactive_series) {
         inactive.into_iter().for_each(|reference| tenant.set_age(reference, INACTIVE));
     }
+    for (id, markers) in manifest.dropped_markers {
+        state.add_dropped_markers(&id, markers);
+    }
     remove_orphans(&sealer)?;
     if !is_indexed {
         sealer.remove(&sealer.dir.join(names::INDEX));

@@ -13,6 +13,7 @@ use super::activity::SealedActivity;
 use super::magic::Magic;
 use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
 use crate::series::writer::{Writer, WriterRuns};
+use crate::state::dropped_markers::DroppedMarker;
 use crate::state::entry::{put_versions, take_tenant, take_versions};
 use crate::state::windows::{CutState, ShippedState, Windows};
 
@@ -33,6 +34,8 @@ pub(crate) struct Manifest {
     /// chunks.
     pub(crate) windows: Windows,
     pub(crate) tenants: BTreeMap<TenantId, TenantManifest>,
+    /// The dropped stale markers by tenant. It must be empty before cluster format 6.
+    pub(crate) dropped_markers: BTreeMap<TenantId, Vec<DroppedMarker>>,
     /// IDs of the chunk files.
     pub(crate) chunks: Vec<u64>,
     /// ID and series count of each series file.
@@ -85,6 +88,10 @@ impl Manifest {
         for tenant in self.tenants.values() {
             put_writers(&mut out, &tenant.writers);
         }
+        for (id, markers) in &self.dropped_markers {
+            put_bytes(&mut out, id.as_str().as_bytes());
+            put_bytes(&mut out, &DroppedMarker::encode_all(markers));
+        }
         out
     }
 
@@ -106,8 +113,21 @@ impl Manifest {
         for tenant in tenants.values_mut() {
             tenant.writers = take_writers(&mut r)?;
         }
-        r.end()?;
-        Ok(Self { partition, term, index, next_reference, windows, tenants, chunks, series })
+        let mut dropped_markers = BTreeMap::new();
+        while r.remaining() > 0 {
+            dropped_markers.insert(take_tenant(&mut r)?, DroppedMarker::decode_all(r.bytes()?)?);
+        }
+        Ok(Self {
+            partition,
+            term,
+            index,
+            next_reference,
+            windows,
+            tenants,
+            dropped_markers,
+            chunks,
+            series,
+        })
     }
 }
 
@@ -275,6 +295,7 @@ mod tests {
             next_reference: 101,
             windows,
             tenants,
+            dropped_markers: BTreeMap::new(),
             chunks,
             series,
         };

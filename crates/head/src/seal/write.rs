@@ -250,6 +250,7 @@ impl Sealer {
             next_reference: job.next_reference,
             windows: job.windows,
             tenants: tenants.collect(),
+            dropped_markers: job.dropped_markers,
             chunks: chunks.keys().copied().collect(),
             series: series.iter().map(|file| (file.id, file.series)).collect(),
         }

@@ -8,7 +8,7 @@ const SHARED: u32 = 1 << ID_BITS;
 
 /// A short hash of an HA server's replica name. Two given names have the same ID with a probability
 /// of about one in eight million.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ServerId(u32);
 
 impl ServerId {

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use varve_wire::batch::WriteBatch;
 
 use crate::series::writer::ServerId;
+use crate::state::dropped_markers::DroppedMarker;
 
 /// A decoded batch.
 #[derive(Debug)]
@@ -19,6 +20,8 @@ pub(crate) struct DecodedBatch {
     pub(crate) batch: WriteBatch,
     /// The HA server that sent the batch, if any.
     pub(crate) server: Option<ServerId>,
+    /// The stale markers that HA deduplication has dropped from the batch.
+    pub(crate) markers: Vec<DroppedMarker>,
     /// Total number of series that the head had removed when the batch's references were validated.
     /// If the total has not changed when the batch is applied, the references are still valid. See
     /// [`crate::state::State::removals`]. `None` if the references were not validated.
@@ -68,7 +71,14 @@ mod tests {
     fn cached_batch_is_returned_once_and_only_for_the_same_buffer() {
         let offered = DecodedBatches::default();
         let batch = || WriteBatch::new(TenantId::anonymous());
-        let offer = || vec![DecodedBatch { batch: batch(), server: None, removals: Some(3) }];
+        let offer = || {
+            vec![DecodedBatch {
+                batch: batch(),
+                server: None,
+                markers: Vec::new(),
+                removals: Some(3),
+            }]
+        };
         let (bytes, same) = (Bytes::from(vec![1, 2]), Bytes::from(vec![1, 2]));
         let guard = offered.offer(&bytes, offer());
         assert!(offered.take(&same).is_none());

@@ -13,6 +13,9 @@ use varve_model::format::Data;
 use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
 use crate::series::writer::ServerId;
 
+/// The bit of a batch's server ID that is set if dropped markers follow the batch.
+const HAS_MARKERS: u32 = 1 << 23;
+
 /// A log entry that starts a seal. It closes all open sample buffers into chunks and drops the
 /// listed shipped cuts from the head.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,22 +61,26 @@ pub(crate) struct ConfigEntry {
 }
 
 /// A log entry with one or more batches, which are applied in order. Each item is the HA server
-/// that sent the batch, if any, and the encoded `WriteBatch`.
+/// that sent the batch, if any, the encoded `WriteBatch`, and its encoded dropped markers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct BatchesEntry<'a>(pub(crate) Vec<(Option<ServerId>, &'a [u8])>);
+pub(crate) struct BatchesEntry<'a>(pub(crate) Vec<(Option<ServerId>, &'a [u8], &'a [u8])>);
 
 impl<'a> BatchesEntry<'a> {
     /// Upper bound for the bytes that the encoding adds per batch, including the entry's header.
-    pub(crate) const MAX_OVERHEAD: usize = 16;
+    pub(crate) const MAX_OVERHEAD: usize = 24;
 
     pub(crate) fn encode(&self) -> Bytes {
-        let capacity = self.0.iter().map(|(_, batch)| batch.len() + Self::MAX_OVERHEAD).sum();
-        let mut out = Vec::with_capacity(capacity);
+        let lens = self.0.iter().map(|(_, batch, markers)| batch.len() + markers.len());
+        let mut out = Vec::with_capacity(lens.map(|len| len + Self::MAX_OVERHEAD).sum());
         out.push(Data::LogEntry.write_version());
         put_u64(&mut out, self.0.len() as u64);
-        for (server, batch) in &self.0 {
-            put_u64(&mut out, server.map_or(0, ServerId::to_u32).into());
+        for (server, batch, markers) in &self.0 {
+            let flag = if markers.is_empty() { 0 } else { HAS_MARKERS };
+            put_u64(&mut out, (server.map_or(0, ServerId::to_u32) | flag).into());
             put_bytes(&mut out, batch);
+            if !markers.is_empty() {
+                put_bytes(&mut out, markers);
+            }
         }
         out.into()
     }
@@ -83,11 +90,14 @@ impl<'a> BatchesEntry<'a> {
         let mut batches = Vec::new();
         for _ in 0..r.count(2)? {
             let invalid = r.fail("invalid HA server ID");
-            let server = match r.u32()? {
+            let flagged = r.u32()?;
+            let server = match flagged & !HAS_MARKERS {
                 0 => None,
                 number => Some(ServerId::from_u32(number).ok_or(invalid)?),
             };
-            batches.push((server, r.bytes()?));
+            let batch = r.bytes()?;
+            let markers: &[u8] = if flagged & HAS_MARKERS == 0 { &[] } else { r.bytes()? };
+            batches.push((server, batch, markers));
         }
         r.end()?;
         Ok(Self(batches))
@@ -221,7 +231,8 @@ mod tests {
             let config = ConfigEntry { tenant, out_of_order_window: a, first_reference: n, removes_metadata };
             prop_assert_eq!(ConfigEntry::decode(&config.encode()), Ok(config));
             let bytes = v.to_le_bytes();
-            let batches = BatchesEntry(vec![(Some(ServerId::of(n)), &bytes[..]), (None, &bytes[..3])]);
+            let with_markers = (Some(ServerId::of(n)), &bytes[..], &bytes[5..]);
+            let batches = BatchesEntry(vec![with_markers, (None, &bytes[..3], &bytes[..0])]);
             let encoded = batches.encode();
             prop_assert_eq!(BatchesEntry::decode(&encoded), Ok(batches));
         }

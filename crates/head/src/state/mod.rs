@@ -9,14 +9,16 @@ pub(crate) mod apply;
 pub(crate) mod cut;
 pub(crate) mod decoded_batches;
 pub(crate) mod digest;
+pub(crate) mod dropped_markers;
 pub(crate) mod entry;
 pub(crate) mod footprint;
 pub(crate) mod sweep;
 pub(crate) mod tenant;
 pub(crate) mod windows;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
+use parking_lot::Mutex;
 use varve_model::format::OLDEST;
 use varve_model::{TenantId, WINDOW_MS};
 use varve_runtime::failpoint;
@@ -31,6 +33,7 @@ use crate::series::writer::ServerId;
 use crate::state::apply::{PreloadedChunks, RefusedSamples};
 use crate::state::decoded_batches::DecodedBatch;
 use crate::state::digest::Digest;
+use crate::state::dropped_markers::{DroppedMarker, TenantMarkers};
 use crate::state::entry::{BatchesEntry, ConfigEntry, CutEntry, SealEntry, ShippedEntry};
 use crate::state::footprint::HeadMemory;
 use crate::state::sweep::Unswept;
@@ -60,6 +63,8 @@ pub(crate) struct State {
     /// The ends of the windows whose released chunks the sweep is still dropping.
     pub(crate) releasing: Vec<i64>,
     pub(crate) tenants: BTreeMap<TenantId, Tenant>,
+    /// The dropped stale markers by tenant. The leader changes them under the read lock of the state.
+    pub(crate) dropped_markers: Mutex<HashMap<TenantId, TenantMarkers>>,
     /// The memory of all tenants.
     pub(crate) memory: HeadMemory,
     /// The cluster format. It determines the footprints and the files of a seal, but not the effect of
@@ -111,9 +116,10 @@ impl Command {
     pub(crate) fn decode(entry: &Entry) -> Result<Self> {
         let fail = |detail: String| HeadError::Entry { index: entry.index, detail };
         let payload = &entry.payload;
-        let batch = |(server, bytes): (Option<ServerId>, &[u8])| -> Result<DecodedBatch> {
+        let batch = |(server, bytes, markers): (Option<ServerId>, &[u8], &[u8])| -> Result<_> {
             let batch = WriteBatch::decode(bytes).map_err(|e| fail(e.to_string()))?;
-            Ok(DecodedBatch { batch, server, removals: None })
+            let markers = DroppedMarker::decode_all(markers).map_err(|e| fail(e.to_string()))?;
+            Ok(DecodedBatch { batch, server, markers, removals: None })
         };
         Ok(match entry.kind {
             EntryKind::Batches => {
@@ -149,6 +155,7 @@ impl Default for State {
             windows: Windows::default(),
             releasing: Vec::new(),
             tenants: BTreeMap::new(),
+            dropped_markers: Mutex::default(),
             memory: HeadMemory::default(),
             format: OLDEST,
             removals: 0,
@@ -236,12 +243,13 @@ impl State {
     fn apply_batch(
         &mut self,
         index: u64,
-        DecodedBatch { mut batch, server, removals }: DecodedBatch,
+        DecodedBatch { mut batch, server, markers, removals }: DecodedBatch,
         loaded: &PreloadedChunks,
     ) -> Result<AppendOutcome> {
         let mut outcome = AppendOutcome::default();
         failpoint!("state.forgets-a-batch", |_| Ok(AppendOutcome::default()));
         self.sweep_batch(&batch);
+        self.add_dropped_markers(&batch.tenant, markers);
         // Check the references again only if a series was removed since they were last checked.
         if removals != Some(self.removals) {
             outcome.unknown = self.unknown(&batch);

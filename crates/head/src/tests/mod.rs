@@ -12,6 +12,7 @@ mod faulty;
 mod group_commit;
 mod group_limit;
 mod ha_dedup;
+mod ha_markers;
 mod ha_random;
 mod harness;
 mod index_file;

@@ -28,6 +28,9 @@ impl Fixture {
         for series in self.partition.moved_series(&tenant("t"), range, None) {
             to.partition.add_moved_series(&tenant("t"), &series, true);
         }
+        for marker in self.partition.moved_markers(&tenant("t"), range) {
+            to.partition.add_moved_markers(&tenant("t"), &marker).unwrap();
+        }
     }
 
     fn counted_series(&self) -> u64 {

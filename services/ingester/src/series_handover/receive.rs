@@ -139,6 +139,7 @@ impl Ingester {
                 // Release 0.2.0 would send all series again before each refusal.
                 return Ok(after);
             }
+            partition.add_moved_markers(tenant, &frame.dropped_markers)?;
             if frame.series.is_empty() {
                 continue;
             }

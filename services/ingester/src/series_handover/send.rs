@@ -1,9 +1,10 @@
-//! The side of a handover that runs on an earlier head: it streams the series, one frame at a time.
+//! The side of a handover that runs on an earlier head: it streams the series and then their dropped
+//! stale markers, one frame at a time.
 
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio::time::timeout;
 use tonic::Status;
-use varve_head::{MovedSeries, MovedSeriesReader};
+use varve_head::{MovedMarkersReader, MovedSeries, MovedSeriesReader};
 use varve_runtime::cpu::CpuShare;
 use varve_wire::{convert, v1};
 
@@ -17,6 +18,8 @@ const FRAME_BYTES: usize = 256 << 10;
 /// Maximum number of items of a [`MovedSeriesReader`] per frame. It bounds the time between frames
 /// if few series are in the requested range.
 const MAX_FRAME_ITEMS: usize = 256;
+/// Maximum number of items of a [`MovedMarkersReader`] per frame.
+const MAX_FRAME_MARKERS: usize = 4_096;
 
 /// The response to a handover request.
 pub(crate) type HandoverFrames = BoxStream<'static, Result<v1::HandOverFrame, Status>>;
@@ -37,12 +40,19 @@ impl Ingester {
             return Err(IngesterError::NoLeader(hosted.id));
         }
         let cpu = CpuShare::of(tenant.as_str());
-        let open = move || Ok(hosted.partition.moved_series(&tenant, range, request.after_index));
-        let reader = blocking("series handover", open).await?;
-        let first = v1::HandOverFrame { index: Some(reader.index()), ..Default::default() };
-        let frames = stream::try_unfold(reader, move |mut reader| {
+        let open = move || {
+            let partition = &hosted.partition;
+            let markers =
+                request.after_index.is_none().then(|| partition.moved_markers(&tenant, range));
+            Ok((partition.moved_series(&tenant, range, request.after_index), markers))
+        };
+        let readers = blocking("series handover", open).await?;
+        let first = v1::HandOverFrame { index: Some(readers.0.index()), ..Default::default() };
+        let frames = stream::try_unfold(readers, move |(mut series, mut markers)| {
             paced(cpu.clone(), "series handover", move || {
-                Ok(next_frame(&mut reader).map(|frame| (frame, reader)))
+                let frame =
+                    next_frame(&mut series).or_else(|| next_marker_frame(markers.as_mut()?));
+                Ok(frame.map(|frame| (frame, (series, markers))))
             })
         });
         let frames = frames.map(|frame| frame.map_err(Status::from));
@@ -65,4 +75,16 @@ fn next_frame(reader: &mut MovedSeriesReader) -> Option<v1::HandOverFrame> {
         }
     }
     frame
+}
+
+/// Returns the next frame of markers, or `None` after the last marker.
+fn next_marker_frame(reader: &mut MovedMarkersReader) -> Option<v1::HandOverFrame> {
+    let mut encoded = reader.next()?;
+    for item in reader.take(MAX_FRAME_MARKERS - 1) {
+        encoded.extend(item);
+        if encoded.len() >= FRAME_BYTES {
+            break;
+        }
+    }
+    Some(v1::HandOverFrame { dropped_markers: encoded.into(), ..Default::default() })
 }

@@ -1,9 +1,11 @@
 //! The time of each HA server's last batch, which shows whether the server has stopped.
 //!
 //! The pairs of a tenant often use the same replica names, so a server is identified by its pair and
-//! its number.
+//! its ID.
 
 use std::collections::HashMap;
+
+use crate::series::writer::ServerId;
 
 /// The pair of a server that the distributor has not identified.
 const UNKNOWN_PAIR: u64 = 0;
@@ -11,14 +13,14 @@ const UNKNOWN_PAIR: u64 = 0;
 /// dropped stale marker waits.
 const RETENTION_MS: i64 = 3_600_000;
 
-/// The arrival times of a tenant's last batches, by server number and pair. Times are in
+/// The arrival times of a tenant's last batches, by server and pair. Times are in
 /// milliseconds since the Unix epoch.
 #[derive(Default)]
-pub(super) struct LastBatches(HashMap<u16, HashMap<u64, i64>>);
+pub(super) struct LastBatches(HashMap<ServerId, HashMap<u64, i64>>);
 
 impl LastBatches {
-    pub(super) fn record(&mut self, pair: u64, number: u16, now_ms: i64) {
-        self.0.entry(number).or_default().insert(pair, now_ms);
+    pub(super) fn record(&mut self, pair: u64, server: ServerId, now_ms: i64) {
+        self.0.entry(server).or_default().insert(pair, now_ms);
     }
 
     /// Returns whether the server `sender` of `pair` has sent a batch after `since_ms`, but the
@@ -26,14 +28,14 @@ impl LastBatches {
     pub(super) fn has_sent_alone(
         &self,
         pair: u64,
-        (sender, other): (u16, u16),
+        (sender, other): (ServerId, ServerId),
         since_ms: i64,
     ) -> bool {
-        let has_sent_in = |number: u16, pair: u64| {
-            self.0.get(&number).and_then(|pairs| pairs.get(&pair)).is_some_and(|at| *at > since_ms)
+        let has_sent_in = |server: ServerId, pair: u64| {
+            self.0.get(&server).and_then(|pairs| pairs.get(&pair)).is_some_and(|at| *at > since_ms)
         };
-        let has_sent = |number: u16| {
-            self.0.get(&number).is_some_and(|pairs| pairs.values().any(|at| *at > since_ms))
+        let has_sent = |server: ServerId| {
+            self.0.get(&server).is_some_and(|pairs| pairs.values().any(|at| *at > since_ms))
         };
         if !has_sent(other) {
             // Any pair counts, because one server can write several `cluster` values, and all series

@@ -1,31 +1,23 @@
-//! Stores a dropped stale marker after all, if the other server has stopped.
-//!
-//! Deduplication drops a marker while another server seems to scrape the series, because that server
-//! either continues the series or sends its own marker. A stopped server does neither, so the leader
-//! keeps each dropped marker in memory.
+//! Stores a [dropped stale marker](super::marker_recorder) after all, if the other server has stopped.
 //!
 //! A false marker can fire or resolve an alert, so elapsed time alone is not enough. The other server
 //! counts as stopped only if it sends no batch while the marker's sender does. A slow server and an
-//! outage of both servers therefore cause no marker.
-//!
-//! A dropped marker was acknowledged, so it outlives the series' summary, which any failed write
-//! resets. The marker is kept until the series has a newer sample or marker.
+//! outage of both servers therefore cause no marker. A leader knows only the batches of its own term,
+//! so it observes the other server for the full time.
 
-use std::collections::{BTreeMap, HashMap};
-
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use varve_block::ha::{HaDedup, MarkerWait};
 use varve_model::{TenantId, stale_nan};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
-use super::last_batches::LastBatches;
 use super::shipped::ShippedChunks;
-use super::{HaDeduplicator, HaSender, ServerId};
+use super::{HaDeduplicator, HaSender, HaTenant, ServerId};
 use crate::admission::skipped::SkippedSeries;
 use crate::state::State;
 use crate::state::decoded_batches::DecodedBatch;
+use crate::state::dropped_markers::{DroppedMarker, WaitProgress};
 use crate::{AppendContext, AppendOutcome, Partition, Result};
 
 /// Maximum number of markers in one batch.
@@ -36,93 +28,25 @@ const SILENT_PERIODS: u8 = 3;
 /// Number of periods after which a marker is discarded.
 const MAX_PERIODS: u8 = 20;
 
-/// The series references and timestamps of markers, by tenant, HA pair and server.
-type DueMarkers = BTreeMap<(TenantId, u64, u64), Vec<(u64, i64)>>;
+/// The series and timestamps of markers, by tenant, HA pair and server.
+type DueMarkers = BTreeMap<(TenantId, u64, ServerId), Vec<(SeriesId, i64)>>;
 
-/// The last dropped stale marker of each of a tenant's series, by label hash.
-#[derive(Default)]
-pub(super) struct DroppedMarkers(HashMap<u64, DroppedMarker>);
-
-/// A stale marker that was acknowledged but not stored.
-struct DroppedMarker {
-    /// The sender's [`HaSender::pair`].
-    pair: u64,
-    /// Hash of the sender's replica name.
-    server: u64,
-    /// The sender's number.
-    number: u16,
-    /// The marker's timestamp.
-    time: i64,
-    /// Timestamp of the sample that the marker follows.
-    follows: i64,
-    wait: MarkerWait,
-    /// The start of the wait's current period, in milliseconds since the Unix epoch.
-    period_start_ms: i64,
-    /// Number of periods that have ended.
-    periods: u8,
-    /// Number of consecutive periods in which the other server seemed to have stopped.
-    silent_periods: u8,
-    /// Whether the other server has sent a marker too.
-    has_other_ended: bool,
-    /// Whether the marker is stored when it is appended again.
-    is_due: bool,
-}
-
-impl DroppedMarkers {
-    /// Records a marker of the server `number`, after `summary` has decided on it. Returns `true` if
-    /// the marker must be stored although `summary` has dropped it.
-    pub(super) fn record(
-        &mut self,
-        (hash, summary): (u64, &mut HaDedup),
-        (sender, number): (HaSender<'_>, u16),
-        time: i64,
-    ) -> bool {
-        let follows = summary.newest();
-        if let Some(earlier) = self.0.get_mut(&hash)
-            && earlier.follows == follows
-        {
-            if earlier.is_due && (earlier.number, earlier.time) == (number, time) {
-                summary.end_series(time);
-                return true;
-            }
-            if earlier.wait.other == number && !summary.may_be_source(number) {
-                earlier.has_other_ended = true;
-                return false;
-            }
-        }
-        if time > follows
-            && let Some(wait) = summary.marker_wait()
-        {
-            let marker = DroppedMarker {
-                pair: sender.pair,
-                server: sender.server,
-                number,
-                time,
-                follows,
-                wait,
-                period_start_ms: sender.now_ms,
-                periods: 0,
-                silent_periods: 0,
-                has_other_ended: false,
-                is_due: false,
-            };
-            self.0.insert(hash, marker);
-        }
-        false
+impl HaTenant {
+    /// Ends the period of a wait that began at `since_ms`. Returns whether the other server has
+    /// stopped or has ended the series.
+    fn end_period(&self, marker: &DroppedMarker, wait: &mut WaitProgress, since_ms: i64) -> bool {
+        let servers = (marker.sender, marker.other);
+        let is_silent = self.last_batches.has_sent_alone(marker.pair, servers, since_ms);
+        wait.periods += 1;
+        wait.silent_periods = if is_silent { wait.silent_periods + 1 } else { 0 };
+        marker.has_other_ended || wait.silent_periods >= SILENT_PERIODS
     }
-}
 
-impl DroppedMarker {
-    /// Ends the current period of the wait, and decides whether the marker is due.
-    fn end_period(&mut self, now_ms: i64, batches: &LastBatches, summary: Option<&HaDedup>) {
-        let since_ms = std::mem::replace(&mut self.period_start_ms, now_ms);
-        let is_silent = batches.has_sent_alone(self.pair, (self.number, self.wait.other), since_ms);
-        self.periods += 1;
-        self.silent_periods = if is_silent { self.silent_periods + 1 } else { 0 };
-        self.has_other_ended &= !summary.is_some_and(HaDedup::is_other_scraping);
-        let has_newer_in_flight = summary.is_some_and(|summary| summary.newest() > self.follows);
-        self.is_due =
-            !has_newer_in_flight && (self.has_other_ended || self.silent_periods >= SILENT_PERIODS);
+    /// Returns whether this head would receive the next sample of a marker's series. After a split,
+    /// the earlier head cannot know whether the other server has continued the series.
+    fn receives(&self, marker: &DroppedMarker, stable_hash: u64) -> bool {
+        let is_in_head = matches!(marker.series, SeriesId::Known(_));
+        self.range.map_or(is_in_head, |range| range.contains(stable_hash))
     }
 }
 
@@ -132,39 +56,45 @@ impl HaDeduplicator {
     fn due_markers(&self, state: &RwLock<State>, now_ms: i64) -> DueMarkers {
         let mut due = DueMarkers::new();
         let mut tenants = self.tenants.lock();
-        for (id, ha) in &mut *tenants {
-            ha.last_batches.expire(now_ms);
-            if ha.dropped_markers.0.is_empty() {
-                continue;
-            }
-            let state = state.read();
+        tenants.values_mut().for_each(|ha| ha.last_batches.expire(now_ms));
+        let state = state.read();
+        state.dropped_markers.lock().retain(|id, markers| {
+            let (ha, tenant) = (tenants.entry(id.clone()).or_default(), state.tenants.get(id));
+            let is_new_term = std::mem::replace(&mut ha.waits_term, state.term) != state.term;
             let is_current = ha.is_current(state.term, self.sequencer.failures());
-            let (tenant, markers) = (state.tenants.get(id), &mut ha.dropped_markers.0);
-            markers.retain(|hash, marker| {
-                if now_ms.saturating_sub(marker.period_start_ms) < i64::from(marker.wait.period) {
+            markers.retain(|hash, (marker, wait)| {
+                if is_new_term {
+                    wait.silent_periods = 0;
+                }
+                let since_ms = *wait.period_start_ms.get_or_insert(now_ms);
+                if now_ms.saturating_sub(since_ms) < i64::from(marker.period) {
                     return true;
                 }
-                let series = tenant.and_then(|tenant| tenant.series.get(tenant.find_hash(*hash)?));
-                let Some(series) = series.filter(|series| series.newest <= marker.follows) else {
-                    return false;
-                };
+                wait.period_start_ms = Some(now_ms);
+                let Some(stable_hash) = marker.hash_if_pending(tenant) else { return false };
                 let summary = ha.summaries.get_by_hash(*hash).filter(|_| is_current);
-                marker.end_period(now_ms, &ha.last_batches, summary);
-                if marker.is_due {
-                    let sender = (id.clone(), marker.pair, marker.server);
-                    due.entry(sender).or_default().push((series.reference, marker.time));
+                let has_newer_in_flight = summary.is_some_and(|s| s.newest() > marker.follows);
+                // In earlier formats, no other head receives the marker.
+                let is_own = !state.has_durable_markers() || ha.receives(marker, stable_hash);
+                let has_ended = ha.end_period(marker, wait, since_ms);
+                wait.is_due = has_ended && is_own && !has_newer_in_flight;
+                if wait.is_due {
+                    let sender = (id.clone(), marker.pair, marker.sender);
+                    due.entry(sender).or_default().push((marker.series.clone(), marker.time));
                 }
-                marker.periods < MAX_PERIODS
+                wait.periods < MAX_PERIODS
             });
             markers.shrink_to(2 * markers.len());
-        }
+            !markers.is_empty()
+        });
         due
     }
 }
 
 impl Partition {
     /// Stores the stale markers that HA deduplication has dropped in favor of a server that has
-    /// stopped since then. They are durable on return. Call this frequently.
+    /// stopped since then. They are durable on return. A leader must call this frequently, once it
+    /// has applied the entries of earlier terms.
     ///
     /// # Errors
     /// `Unavailable` if the log does not accept entries. A later call retries the markers.
@@ -176,8 +106,8 @@ impl Partition {
             let sender = HaSender { server, pair, now_ms, shipped };
             for chunk in markers.chunks(MAX_BATCH_MARKERS) {
                 let mut batch = WriteBatch::new(tenant.clone());
-                for (reference, time) in chunk {
-                    let mut series = BatchSeries::new(SeriesId::Known(*reference));
+                for (id, time) in chunk {
+                    let mut series = BatchSeries::new(id.clone());
                     series.floats.push(*time, stale_nan(), 0);
                     batch.series.push(series);
                 }
@@ -187,17 +117,24 @@ impl Partition {
         Ok(())
     }
 
+    /// Frees the dropped stale markers that are obsolete or have expired. A follower must call this
+    /// frequently, instead of [`Partition::store_dropped_markers`].
+    pub fn expire_dropped_markers(&self) {
+        let now_ms = self.inner.clock.now_ms();
+        self.inner.admission.ha_dedup.due_markers(&self.inner.shared.state, now_ms);
+    }
+
     /// Appends markers like a retry of their sender, so that concurrent samples take precedence.
     async fn append_markers(&self, sender: HaSender<'_>, mut batch: WriteBatch) -> Result<()> {
         let (inner, mut skipped) = (&self.inner, SkippedSeries::default());
         let (state, shipped) = (&inner.shared.state, ShippedChunks::new());
-        let duplicates =
+        let mut duplicates =
             inner.admission.ha_dedup.filter(state, (sender, &shipped), &mut batch, &mut skipped);
         batch.series.retain(|series| !series.is_empty());
-        let mut outcome = AppendOutcome::default();
-        if !batch.series.is_empty() {
-            let (encoded, server) = (batch.encode(), Some(ServerId::of(sender.server)));
-            let decoded = DecodedBatch { batch, server, removals: None };
+        let (mut outcome, markers) = (AppendOutcome::default(), duplicates.take_markers());
+        if !batch.series.is_empty() || !markers.is_empty() {
+            let (encoded, server) = (batch.encode(), Some(sender.server));
+            let decoded = DecodedBatch { batch, server, markers, removals: None };
             outcome = inner.group_commit.append(encoded, decoded, (0, Duration::ZERO)).await?;
         }
         if outcome.unknown.is_empty() {

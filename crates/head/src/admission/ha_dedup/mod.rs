@@ -10,6 +10,7 @@ mod in_flight;
 mod last_batches;
 mod late_markers;
 mod lookup;
+mod marker_recorder;
 mod markers;
 mod series_end;
 mod shipped;
@@ -22,13 +23,13 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use varve_block::ha::{HaDedup, Point, Source};
 use varve_model::{HashRange, Histogram, TenantId, WINDOW_MS, is_stale};
-use varve_wire::batch::{BatchSeries, Sample, WriteBatch};
+use varve_wire::batch::{BatchSeries, Sample, SeriesId, WriteBatch};
 
 use self::in_flight::InFlight;
 use self::last_batches::LastBatches;
 pub(crate) use self::late_markers::remove_late_markers;
 use self::lookup::find_group;
-use self::markers::DroppedMarkers;
+use self::marker_recorder::MarkerRecorder;
 use self::shipped::ShippedChunks;
 pub use self::shipped::{ShippedQuery, ShippedSamples};
 use self::stored::StoredSeries;
@@ -41,6 +42,7 @@ use crate::series::end::SeriesEnd;
 use crate::series::prefetch::GROUP_SERIES;
 use crate::series::writer::ServerId;
 use crate::state::State;
+use crate::state::dropped_markers::DroppedMarker;
 use crate::state::tenant::{MAX_TIME, Tenant};
 use crate::{AppendOutcome, HeadError, Result};
 
@@ -50,8 +52,7 @@ const PRUNE_SLACK: usize = 1_024;
 /// The server of an HA pair that sent a batch.
 #[derive(Clone, Copy)]
 pub(crate) struct HaSender<'a> {
-    /// Hash of the server's replica name.
-    pub(crate) server: u64,
+    pub(crate) server: ServerId,
     /// Hash of the labels that identify the server's pair, or 0 if they are unknown.
     pub(crate) pair: u64,
     /// The arrival time of the batch, in milliseconds since the Unix epoch.
@@ -81,18 +82,27 @@ struct HaTenant {
     /// have written samples that the summaries lack.
     term: u64,
     in_flight: InFlight,
-    dropped_markers: DroppedMarkers,
     last_batches: LastBatches,
+    /// The hash range of the last batch, if this replica has received one.
+    range: Option<HashRange>,
+    /// The log term in which the dropped markers were last checked.
+    waits_term: u64,
 }
 
 /// Assigns a small number to each HA server of a tenant, starting at 1.
 #[derive(Default)]
-struct ServerNumbers(HashMap<ServerId, u16>);
+struct ServerNumbers {
+    by_server: HashMap<ServerId, u16>,
+    /// The servers in the order of their numbers.
+    servers: Vec<ServerId>,
+}
 
 /// The duplicates removed from one batch.
 pub(crate) struct RemovedDuplicates<'a> {
     /// Counts of removed float samples, histograms and exemplars.
     counts: [u64; 3],
+    /// The dropped stale markers that the batch's log entry must have.
+    markers: Vec<DroppedMarker>,
     /// Declared before `ticket`, so that a failed batch's samples are removed before its failure is
     /// counted. A later batch that was compared with them then sees the failure.
     _accepted: InFlightGuard<'a>,
@@ -108,17 +118,19 @@ struct InFlightGuard<'a> {
 
 impl HaDeduplicator {
     /// Removes duplicates from `batch`, and adds the series that become empty to `skipped`.
+    /// `range_bits` is [`crate::AppendLimits::range_bits`].
     ///
     /// # Errors
     /// Returns the error of [`ShippedSamples::read`]. The batch is then unchanged.
     pub(crate) async fn remove_duplicates(
         &self,
         state: &RwLock<State>,
-        sender: HaSender<'_>,
+        (sender, range_bits): (HaSender<'_>, u32),
         batch: &mut WriteBatch,
         skipped: &mut SkippedSeries,
     ) -> Result<RemovedDuplicates<'_>> {
-        self.record_arrival(&batch.tenant, sender);
+        let range = first_hash(state, batch).map(|hash| HashRange::of(hash, range_bits));
+        self.record_arrival(&batch.tenant, sender, range);
         let shipped = match self.shipped_query(state, sender, batch, skipped) {
             Some(query) => shipped::by_hash(sender.shipped.read(query).await?),
             None => ShippedChunks::new(),
@@ -137,11 +149,11 @@ impl HaDeduplicator {
         }
     }
 
-    fn record_arrival(&self, tenant: &TenantId, sender: HaSender<'_>) {
+    fn record_arrival(&self, tenant: &TenantId, sender: HaSender<'_>, range: Option<HashRange>) {
         let mut tenants = self.tenants.lock();
         let ha = tenants.entry(tenant.clone()).or_default();
-        let number = ha.number(ServerId::of(sender.server));
-        ha.last_batches.record(sender.pair, number, sender.now_ms);
+        ha.last_batches.record(sender.pair, sender.server, sender.now_ms);
+        ha.range = range.or(ha.range);
     }
 
     fn filter(
@@ -153,7 +165,7 @@ impl HaDeduplicator {
     ) -> RemovedDuplicates<'_> {
         let mut tenants = self.tenants.lock();
         let ha = tenants.entry(batch.tenant.clone()).or_default();
-        let (ticket, server) = (self.sequencer.begin(), ha.number(ServerId::of(sender.server)));
+        let (ticket, server) = (self.sequencer.begin(), ha.number(sender.server));
         let state = state.read();
         let tenant = state.tenants.get(&batch.tenant);
         if !ha.is_current(state.term, ticket.failures()) {
@@ -165,6 +177,9 @@ impl HaDeduplicator {
         }
         ha.in_flight.begin(ticket.number());
         let released_until = shipped::released_until(tenant);
+        let mut dropped = state.dropped_markers.lock();
+        let markers = dropped.entry(batch.tenant.clone()).or_default();
+        let mut recorder = MarkerRecorder { markers, sender, number: server, recorded: Vec::new() };
         let mut counts = [0; 3];
         let mut group = [None; GROUP_SERIES];
         for position in 0..batch.series.len() {
@@ -190,16 +205,19 @@ impl HaDeduplicator {
             }
             stored.may_be_ahead = series.is_none_or(|s| s.newest < summary.newest());
             let before = sample_counts(sent);
+            let id = series.map_or_else(|| sent.id.clone(), |s| SeriesId::Known(s.reference));
             retain_in_time_order(sent, |sample| {
                 // Applying the batch refuses timestamps outside the supported range.
                 if sample.time.unsigned_abs() >= MAX_TIME.unsigned_abs() {
                     return true;
                 }
-                let mut is_accepted = summary.accept(server, sample, &stored);
-                if is_stale(sample.value) {
-                    let markers = &mut ha.dropped_markers;
-                    is_accepted |=
-                        markers.record((hash, &mut *summary), (sender, server), sample.time);
+                let was_other_scraping = summary.is_other_scraping();
+                let is_accepted = match is_stale(sample.value) {
+                    true => recorder.accept((&id, &stored), (&mut *summary, &ha.numbers), sample),
+                    false => summary.accept(server, sample, &stored),
+                };
+                if !was_other_scraping && summary.is_other_scraping() {
+                    recorder.set_other_ended(hash, false);
                 }
                 if is_accepted {
                     in_flight.push(hash, sample);
@@ -221,8 +239,19 @@ impl HaDeduplicator {
         let (tenant, batch) = (batch.tenant.clone(), ticket.number());
         RemovedDuplicates {
             counts,
+            markers: if state.has_durable_markers() { recorder.recorded } else { Vec::new() },
             ticket,
             _accepted: InFlightGuard { deduplicator: self, tenant, batch },
+        }
+    }
+}
+
+/// Returns the leading bits of the stable hash of a batch's first series.
+fn first_hash(state: &RwLock<State>, batch: &WriteBatch) -> Option<u64> {
+    match &batch.series.first()?.id {
+        SeriesId::New(labels) => Some(labels.hash64()),
+        SeriesId::Known(reference) => {
+            state.read().tenants.get(&batch.tenant)?.series.get(*reference).map(Series::first_hash)
         }
     }
 }
@@ -267,12 +296,17 @@ fn retain_in_time_order(series: &mut BatchSeries, mut keep: impl FnMut(Point) ->
 impl ServerNumbers {
     /// Returns the number of a server, or `None` if the server is new and all numbers are in use.
     fn assign(&mut self, server: ServerId) -> Option<u16> {
-        if let Some(number) = self.0.get(&server) {
+        if let Some(number) = self.by_server.get(&server) {
             return Some(*number);
         }
-        let next = u16::try_from(self.0.len() + 1).ok()?;
-        self.0.insert(server, next);
+        let next = u16::try_from(self.servers.len() + 1).ok()?;
+        self.by_server.insert(server, next);
+        self.servers.push(server);
         Some(next)
+    }
+
+    fn server(&self, number: u16) -> Option<ServerId> {
+        self.servers.get(usize::from(number).checked_sub(1)?).copied()
     }
 
     /// Returns the server that wrote the newest sample of `series`, if it is known.
@@ -302,8 +336,7 @@ impl HaTenant {
     fn number(&mut self, server: ServerId) -> u16 {
         self.numbers.assign(server).unwrap_or_else(|| {
             self.summaries.clear();
-            self.dropped_markers = DroppedMarkers::default();
-            self.numbers = ServerNumbers(HashMap::from([(server, 1)]));
+            self.numbers = ServerNumbers { by_server: [(server, 1)].into(), servers: vec![server] };
             1
         })
     }
@@ -341,6 +374,11 @@ impl RemovedDuplicates<'_> {
     /// Returns whether nothing was removed from the batch.
     pub(crate) fn is_empty(&self) -> bool {
         self.counts == [0; 3]
+    }
+
+    /// Returns the dropped stale markers, which the caller must append together with the batch.
+    pub(crate) fn take_markers(&mut self) -> Vec<DroppedMarker> {
+        std::mem::take(&mut self.markers)
     }
 
     /// Waits until the original samples are durable, then counts the duplicates as accepted in

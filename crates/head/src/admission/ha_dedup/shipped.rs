@@ -14,7 +14,7 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use super::lookup::find_group;
 use super::summaries::SummaryKey;
-use super::{HaDeduplicator, HaSender, SeriesEnd, ServerId, points};
+use super::{HaDeduplicator, HaSender, SeriesEnd, points};
 use crate::Result;
 use crate::admission::skipped::SkippedSeries;
 use crate::chunk::kind::Kind;
@@ -81,8 +81,8 @@ impl HaDeduplicator {
         let tenants = self.tenants.lock();
         let (state, failures) = (state.read(), self.sequencer.failures());
         let ha = tenants.get(&batch.tenant).filter(|ha| ha.is_current(state.term, failures));
-        let id = ServerId::of(sender.server);
-        let server = ha.and_then(|ha| ha.numbers.0.get(&id)).map_or(u16::MAX, |n| *n);
+        let id = sender.server;
+        let server = ha.and_then(|ha| ha.numbers.by_server.get(&id)).map_or(u16::MAX, |n| *n);
         let tenant = state.tenants.get(&batch.tenant);
         let released_until = released_until(tenant);
         let until = released_until.max(sender.shipped.earlier_heads_until());
