@@ -7,16 +7,21 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use varve_head::HeadError;
 use varve_model::TenantId;
 
-use super::{HandoverSources, MAX_PENDING_TIME, SeriesHandover, TenantHandovers};
+use super::{HandoverSources, REFUSAL_WAIT, SeriesHandover, TenantHandovers};
 use crate::Ingester;
 use crate::hosted::HostedReplica;
+
+/// Minimum interval between the starts of a tenant's updates on one replica. It bounds the requests to
+/// other heads while the tenant stays at a limit.
+const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(100);
 
 impl TenantHandovers {
     fn running(&self) -> impl Iterator<Item = SeriesHandover> {
@@ -28,8 +33,9 @@ impl Ingester {
     /// Returns a future that waits until `hosted` has all series of `tenant` that other heads had at
     /// this call, in the hash range with `range_bits`. Returns `None` if there are no such heads.
     ///
-    /// The future fails like [`SeriesHandover::wait`]. It starts no update while a handover that is no
-    /// longer pending retries an unreachable head, so such a head cannot pause the tenant repeatedly.
+    /// The future fails like [`SeriesHandover::wait`], but never because of an update. An update is
+    /// pending only for [`REFUSAL_WAIT`], because each retry of an append would need a new update from
+    /// the same slow head. No update starts while a handover that is no longer pending still runs.
     pub(crate) fn update_moved_series<'a>(
         &'a self,
         hosted: &'a Arc<HostedReplica>,
@@ -52,9 +58,10 @@ impl Ingester {
         removed: BTreeSet<u32>,
     ) -> Result<(), HeadError> {
         // These handovers may have read a head before it gained the series.
-        let earlier: Vec<SeriesHandover> = {
+        let (earlier, previous_start) = {
             let handovers = hosted.series_handovers.read();
-            handovers.get(tenant.as_str()).into_iter().flat_map(TenantHandovers::running).collect()
+            let Some(known) = handovers.get(tenant.as_str()) else { return Ok(()) };
+            (known.running().collect::<Vec<_>>(), known.update.as_ref().map(|one| one.started))
         };
         for handover in &earlier {
             handover.wait().await?;
@@ -62,13 +69,16 @@ impl Ingester {
         if earlier.iter().any(SeriesHandover::is_running) {
             return Ok(());
         }
+        if let Some(started) = previous_start {
+            sleep_until(started + MIN_UPDATE_INTERVAL).await;
+        }
         let update = {
             let mut handovers = hosted.series_handovers.write();
             let Some(known) = handovers.get_mut(tenant.as_str()) else { return Ok(()) };
-            let running = known.update.take().filter(SeriesHandover::is_running);
-            let update = running.unwrap_or_else(|| {
+            let newer = known.update.take().filter(|one| Some(one.started) != previous_start);
+            let update = newer.unwrap_or_else(|| {
                 let sources = HandoverSources { removed, is_update: true };
-                self.start_handover(hosted, tenant, sources, Instant::now() + MAX_PENDING_TIME)
+                self.start_handover(hosted, tenant, sources, Instant::now() + REFUSAL_WAIT)
             });
             known.update.insert(update).clone()
         };

@@ -131,6 +131,41 @@ async fn series_keep_their_places_if_the_partition_count_changes_without_a_pause
 }
 
 #[tokio::test]
+async fn tenant_at_its_limit_causes_at_most_ten_updates_per_second() {
+    let (node, (_, fourth)) = (Node::new(&ALL_PARTITIONS), first_and_fourth_partition());
+    let live = node.start().await;
+    let started = tokio::time::Instant::now();
+    // Each of these refusals needs its own update.
+    for _ in 0..5 {
+        assert_eq!(refused(&live, (fourth, 0), 5, 0..8).await, 3);
+    }
+    assert!(started.elapsed() >= Duration::from_millis(400));
+    live.stop().await;
+}
+
+#[tokio::test]
+async fn head_that_fails_after_the_handover_causes_no_errors_for_a_tenant_at_its_limit() {
+    let (_, new) = first_and_fourth_partition();
+    let (old_node, node) = (Node::new(&ALL_PARTITIONS), Node::new(&[new]));
+    let old_live = old_node.start().await;
+    let others: Vec<u32> = (0..10).filter(|partition| *partition != new).collect();
+    node.change(|_| Topology::fixed([(here(), vec![new]), (Address::Local, others)], []));
+    let (routes, server) =
+        (Routes::new(IngestServer::new(old_live.ingester.clone())), Shutdown::new());
+    tokio::spawn(serve_local(Arc::clone(&node.network), routes, server.register(0, "grpc")));
+    let live = node.start().await;
+    assert_eq!(refused(&live, (new, 0), 5, 0..8).await, 3);
+    server.run(Duration::from_secs(60)).await;
+    old_live.stop().await;
+
+    for second in [45, 60] {
+        let response = live.append_limited(new, 0, 5, &series(0..8, &[second])).await.unwrap();
+        assert_eq!((response.samples, response.refusals.len()), (5, 3));
+    }
+    live.stop().await;
+}
+
+#[tokio::test]
 async fn moved_series_are_not_refused_while_their_earlier_leader_does_not_respond() {
     let (old, new) = first_and_fourth_partition();
     let (old_node, node) = (Node::new(&ALL_PARTITIONS), Node::new(&[new]));
