@@ -251,6 +251,32 @@ fn variables_without_a_metric_name_keep_only_the_metrics_that_provide_their_valu
 }
 
 #[test]
+fn variables_that_select_all_series_keep_the_metrics_that_provide_their_values() {
+    let all = [["up", "eu", "a"], ["only_b", "eu", "b"], ["redundant", "eu", "a"]];
+    // The second request is a variable that depends on another variable, which is set to "All".
+    for params in [&[][..], &[("match[]", r#"{__name__=~".+",cluster=~".*"}"#)]] {
+        let dir = tempfile::tempdir().expect("create a temporary directory");
+        let varve = start_with(dir.path(), &all);
+        assert_eq!(get(&varve, TENANT, "/api/v1/label/namespace/values", params).status, 200);
+        assert_eq!(unused_names(&varve), ["redundant"], "{params:?}");
+        let (_, output, _) = run(&varve, "30d");
+        assert!(output.contains("1        label_values(namespace)"), "{output}");
+    }
+}
+
+#[test]
+fn variable_with_too_many_values_keeps_all_metrics_that_have_its_label() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let values: Vec<_> = (0..300).map(|n| format!("{n:01000}")).collect();
+    let mut all = vec![["up", "eu", "a"], ["redundant", "eu", "a"], ["unlabeled", "eu", ""]];
+    all.extend(values.iter().map(|value| ["many", "eu", value.as_str()]));
+    let varve = start_with(dir.path(), &all);
+    let params = [("match[]", r#"{cluster="eu"}"#)];
+    assert_eq!(get(&varve, TENANT, "/api/v1/label/namespace/values", &params).status, 200);
+    assert_eq!(unused_names(&varve), ["unlabeled"]);
+}
+
+#[test]
 fn builtin_checks_and_web_ui_of_another_cluster_do_not_count_as_use() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let all = [["browsed", "eu", "a"], ["checked", "eu", "b"], ["by_variable", "eu", "c"]];

@@ -76,7 +76,7 @@ async fn set_last_queried(
             [m] if m.name() == METRIC_NAME && m.op() == MatchOp::Equal => vec![m.value().into()],
             _ if needs_index(&matchers) && lookups < MAX_INDEX_LOOKUPS => {
                 lookups += 1;
-                label_values(session, METRIC_NAME, matchers, range).await?.0
+                label_values(session, METRIC_NAME, matchers, range, 0).await?.0
             }
             _ => {
                 let matches = |name: &str| {
@@ -99,15 +99,17 @@ pub(crate) fn needs_index(matchers: &[Matcher]) -> bool {
     matchers.iter().any(|matcher| matcher.name() != METRIC_NAME)
 }
 
-/// Returns the values of `label` in the matching series, and the reservations for their memory.
+/// Returns the sorted values of `label` in the matching series, and the reservations for their
+/// memory. A `limit` of 0 returns all values.
 pub(crate) async fn label_values(
     session: &Arc<Session>,
     label: &str,
     matchers: Vec<Matcher>,
     range: TimeRange,
+    limit: usize,
 ) -> Result<(Vec<String>, Vec<Reservation>), Error> {
     let (sender, mut receiver) = mpsc::channel(1);
-    let read = async move { session.label_values(label, &[matchers], range, 0, &sender).await };
+    let read = async move { session.label_values(label, &[matchers], range, limit, &sender).await };
     let collect = async {
         let (mut values, mut reservations) = (Vec::new(), Vec::new());
         while let Some((page, reservation)) = receiver.recv().await {

@@ -64,6 +64,7 @@ impl fmt::Display for Selector {
         match self.listed_label() {
             None => write!(f, "{{{matchers}}}"),
             Some("") => write!(f, "label_names({{{matchers}}})"),
+            Some(label) if matchers.is_empty() => write!(f, "label_values({label})"),
             Some(label) => write!(f, "label_values({{{matchers}}}, {label})"),
         }
     }

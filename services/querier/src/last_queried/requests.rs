@@ -6,7 +6,7 @@ use varve_model::{Matcher, TenantId};
 use varve_promql::ast::Expr;
 use varve_promql::source::SourceLabel;
 
-use super::terms::{Term, for_each_read, label_value_terms, terms};
+use super::terms::{Term, for_each_read, label_value_terms, selects_names, terms};
 use crate::Service;
 
 impl Service {
@@ -32,8 +32,17 @@ impl Service {
     /// Records the selectors of a request for the values of `label`. With an empty `label`, the
     /// request needs only one matching series.
     pub(crate) fn record_values(&self, tenant: &TenantId, label: &str, selectors: &[Vec<Matcher>]) {
-        for matchers in selectors.iter().filter(|matchers| !self.is_browsing(matchers)) {
-            self.record_terms(tenant, label_value_terms(label, matchers, self.added_labels()));
+        if self.caller.is_web_ui {
+            return;
+        }
+        let (added, all_series) = (self.added_labels(), [Vec::new()]);
+        for matchers in if selectors.is_empty() { &all_series[..] } else { selectors } {
+            let is_browsing = self.is_browsing(matchers);
+            if !is_browsing && matchers.iter().any(selects_names) {
+                self.record_read(tenant, matchers, added);
+            } else if !is_browsing || !label.is_empty() {
+                self.record_terms(tenant, label_value_terms(label, matchers, added));
+            }
         }
     }
 

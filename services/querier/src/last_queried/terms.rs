@@ -36,9 +36,33 @@ pub(crate) fn terms<'a>(
     matchers: &'a [Matcher],
     added: &'a [SourceLabel],
 ) -> Option<Vec<Term<'a>>> {
-    let restrictive = matchers.iter().filter(|m| !matches_every_metric(m));
     // Keeping only the name gives all selectors of a metric one record.
     let has_name = matchers.iter().any(selects_names);
+    let kept = matchers.iter().filter(|m| !has_name || m.name() == METRIC_NAME);
+    Some(stored_terms(kept, added)).filter(|terms| !terms.is_empty())
+}
+
+/// Returns the terms of a request that needs only the metrics that provide the values of `label`.
+/// Returns `None` for a list of all label names, whose `label` is empty.
+pub(super) fn label_value_terms<'a>(
+    label: &'a str,
+    matchers: &'a [Matcher],
+    added: &'a [SourceLabel],
+) -> Option<Vec<Term<'a>>> {
+    let mut terms = stored_terms(matchers.iter(), added);
+    if terms.is_empty() && label.is_empty() {
+        return None;
+    }
+    let stored = added.iter().find(|one| one.sets(label)).map_or(label, SourceLabel::name);
+    terms.push((stored, LISTED_LABEL_OP, ""));
+    Some(terms)
+}
+
+/// Returns the terms of the `matchers` that can exclude a stored series.
+fn stored_terms<'a>(
+    matchers: impl Iterator<Item = &'a Matcher>,
+    added: &'a [SourceLabel],
+) -> Vec<Term<'a>> {
     let stored = |m: &'a Matcher| {
         let name = match added.iter().find(|label| label.sets(m.name())) {
             Some(label) if label.name() == m.name() => return None,
@@ -47,26 +71,11 @@ pub(crate) fn terms<'a>(
         };
         (name != TENANT_LABEL).then_some((name, m.op().as_str(), m.value()))
     };
-    let kept = restrictive.filter(|m| !has_name || m.name() == METRIC_NAME);
-    Some(kept.filter_map(stored).collect::<Vec<_>>()).filter(|terms| !terms.is_empty())
+    matchers.filter(|m| !matches_every_metric(m)).filter_map(stored).collect()
 }
 
-/// Returns the [`terms`] of a request for the values of `label`. Without a metric name, the request
-/// needs only the metrics that provide these values.
-pub(super) fn label_value_terms<'a>(
-    label: &'a str,
-    matchers: &'a [Matcher],
-    added: &'a [SourceLabel],
-) -> Option<Vec<Term<'a>>> {
-    let mut terms = terms(matchers, added)?;
-    if !matchers.iter().any(selects_names) {
-        let stored = added.iter().find(|one| one.sets(label)).map_or(label, SourceLabel::name);
-        terms.push((stored, LISTED_LABEL_OP, ""));
-    }
-    Some(terms)
-}
-
-fn selects_names(matcher: &Matcher) -> bool {
+/// Returns whether `matcher` selects particular metrics by their name.
+pub(super) fn selects_names(matcher: &Matcher) -> bool {
     matcher.name() == METRIC_NAME
         && matches!(matcher.op(), MatchOp::Equal | MatchOp::Regex)
         && !matches_every_metric(matcher)

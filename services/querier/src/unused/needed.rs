@@ -20,6 +20,10 @@ const RESERVED_NAMES: [&str; 3] = ["ALERTS", "ALERTS_FOR_STATE", ""];
 const CONCURRENT_LOOKUPS: usize = 8;
 /// Maximum number of broad selectors that are reported.
 const MAX_BROAD_SELECTORS: usize = 10;
+/// Number of values at which a label list keeps every matching metric that has the label.
+const MAX_COMPARED_VALUES: usize = 50_000;
+/// Size of the values that no kept metric has, in bytes, above which the same rule applies.
+const MAX_LOST_VALUE_BYTES: usize = 256 << 10;
 
 /// Removes the `families` that Varve or one of the `used` selectors needs in `period`. `recent` is
 /// the time range of the current series. Returns the broad selectors that need the most metrics.
@@ -41,7 +45,8 @@ pub(super) async fn remove_used(
             (None, Some(_)) => lists.push(selector),
         }
     }
-    let (all_names, _reservations) = label_values(session, METRIC_NAME, Vec::new(), period).await?;
+    let (all_names, _reservations) =
+        label_values(session, METRIC_NAME, Vec::new(), period, 0).await?;
     let mut broad = Vec::new();
     // The label lists come last, because each kept metric can provide their values.
     for selectors in [reads, lists] {
@@ -112,7 +117,7 @@ impl<'a> Search<'a> {
     ) -> Result<HashSet<&'a str>, Error> {
         if needs_index(&matchers) {
             let (names, _reserved) =
-                label_values(self.session, METRIC_NAME, matchers, range).await?;
+                label_values(self.session, METRIC_NAME, matchers, range, 0).await?;
             let known = names.iter().filter_map(|name| self.candidates.get(name.as_str()));
             return Ok(known.copied().collect());
         }
@@ -135,22 +140,40 @@ impl<'a> Search<'a> {
         let mut of_kept = matchers.clone();
         of_kept.push(is_kept.clone());
         // Any series provides the values of the federation label and of the tenant label.
-        if label_values(session, METRIC_NAME, of_kept.clone(), range).await?.0.is_empty() {
+        if label_values(session, METRIC_NAME, of_kept.clone(), range, 1).await?.0.is_empty() {
             return self.matching(matchers, range).await;
         }
         if label.is_empty() {
             return Ok(HashSet::new());
         }
-        let (kept, _kept_memory) = label_values(session, label, of_kept, range).await?;
-        let (mut lost, _memory) = label_values(session, label, matchers.clone(), range).await?;
-        let kept: HashSet<String> = kept.into_iter().collect();
-        lost.retain(|value| !kept.contains(value));
-        if lost.is_empty() {
+        let Some(is_lost) = self.lost_values(label, &matchers, of_kept, range).await? else {
             return Ok(HashSet::new());
-        }
-        // If the pattern is too large, all matching candidates count.
-        let pattern = literal_pattern(lost.iter().map(String::as_str));
-        matchers.extend(Matcher::new(MatchOp::Regex, label, &pattern).ok());
+        };
+        matchers.extend(Matcher::new(MatchOp::Regex, label, &is_lost).ok());
         self.matching(matchers, range).await
+    }
+
+    /// Returns a pattern for at least the values of `label` that `matchers` select and `of_kept` do
+    /// not select, or `None` if there are no such values.
+    async fn lost_values(
+        &self,
+        label: &str,
+        matchers: &[Matcher],
+        of_kept: Vec<Matcher>,
+        range: TimeRange,
+    ) -> Result<Option<String>, Error> {
+        let list = |matchers: Vec<Matcher>| {
+            label_values(self.session, label, matchers, range, MAX_COMPARED_VALUES)
+        };
+        let (mut lost, _memory) = list(matchers.to_vec()).await?;
+        if lost.len() < MAX_COMPARED_VALUES {
+            let (kept, _kept_memory) = list(of_kept).await?;
+            lost.retain(|value| kept.binary_search(value).is_err());
+            if lost.iter().map(String::len).sum::<usize>() <= MAX_LOST_VALUE_BYTES {
+                let pattern = literal_pattern(lost.iter().map(String::as_str));
+                return Ok((!lost.is_empty()).then_some(pattern));
+            }
+        }
+        Ok(Some(".+".to_owned()))
     }
 }
