@@ -4,6 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::{BoxFuture, ready};
+use varve_block::EncodedSeries;
 use varve_disk::{Crash, Disk};
 use varve_model::{HashRange, Labels, MatchOp, Matcher, TimeRange, stale_nan};
 use varve_runtime::Clock;
@@ -11,7 +14,24 @@ use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
 use super::group_limit::{self, by, metric};
 use super::harness::{Fixture, HOUR, T0, dir, tenant};
-use crate::{AppendContext, AppendLimits, AppendOutcome};
+use crate::{AppendContext, AppendLimits, AppendOutcome, Result, ShippedQuery, ShippedSamples};
+
+/// Other heads without series. Their handover makes the leader check a batch with a refusal twice.
+struct EmptyHeads;
+
+impl ShippedSamples for EmptyHeads {
+    fn earlier_heads_until(&self) -> i64 {
+        i64::MIN
+    }
+
+    fn read(&self, _: ShippedQuery) -> BoxFuture<'_, Result<Vec<EncodedSeries>>> {
+        ready(Ok(Vec::new())).boxed()
+    }
+
+    fn pending_handover(&self) -> Option<BoxFuture<'_, Result<()>>> {
+        Some(ready(Ok(())).boxed())
+    }
+}
 
 /// A partition whose series all belong to one metric and group, with a limit of ten series.
 struct LimitedHead {
@@ -233,6 +253,27 @@ async fn returning_series_leave_the_reserve_to_rule_results() {
         head.wait_minutes(5).await;
         assert_eq!(head.write(110..120).await, 1);
     }
+}
+
+#[tokio::test]
+async fn rule_results_keep_their_reserve_if_their_batch_waits_for_a_handover() {
+    let head = LimitedHead { fixture: Fixture::new(1).await, limits: AppendLimits::default() };
+    head.write(0..15).await;
+    let mut batch = WriteBatch::new(tenant("t"));
+    for labels in metric("m", 100..110) {
+        let mut series = BatchSeries::new(SeriesId::New(labels));
+        series.floats.push(head.next_time(), 1.0, 0);
+        batch.series.push(series);
+    }
+    let limits = AppendLimits {
+        max_series: 12,
+        is_rule_result: true,
+        rule_reserve: 2,
+        ..AppendLimits::default()
+    };
+    let context = AppendContext { shipped: &EmptyHeads, ..AppendContext::default() };
+    let outcome = head.fixture.partition.append(batch.encode(), limits, context).await.unwrap();
+    assert_eq!(outcome.samples, 2);
 }
 
 #[tokio::test]
