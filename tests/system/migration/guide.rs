@@ -84,11 +84,28 @@ impl Operator<'_> {
 
     /// Runs the next block, which must succeed without a warning and print all of `expected`.
     #[track_caller]
-    fn run(&mut self, expected: &[&str]) {
+    fn run(&mut self, expected: &[&str]) -> String {
         let command = self.next_block();
         let output = self.try_run(&command).unwrap_or_else(|output| panic!("{command}{output}"));
         let is_expected = expected.iter().all(|text| output.contains(text));
         assert!(is_expected && !output.contains("warning"), "{command}{output}");
+        output
+    }
+
+    /// Runs the next block, a comparison in which every query must match, except for the three panels
+    /// with one series per pod. Returns how many of these panels are inconclusive.
+    #[track_caller]
+    fn compare(&mut self) -> usize {
+        let output = self.run(&[]);
+        let is_listed = |start: &&str| output.contains(&format!("\n  Cluster / {start}"));
+        let per_pod = ["pod_memory{", "avg_over_time(pod_memory{", "rate(pod_cpu{"];
+        let inconclusive = per_pod.into_iter().filter(is_listed).count();
+        let counts = format!(
+            "12 queries: {} match, 0 differ, 0 have no data on either server, {inconclusive} are inconclusive",
+            12 - inconclusive
+        );
+        assert!(output.contains(&counts), "{output}");
+        inconclusive
     }
 }
 
@@ -200,8 +217,8 @@ fn no_step_of_the_guide_changes_a_graph() {
         value(&format!("min(min_over_time({DAYS_WITH_DATA}[1h]))"))
     });
     assert!(days > 0.99, "the first result covers {days} days");
-    let no_faults = ["12 queries: ", " 0 differ, 0 have no data", " 0 are invalid"];
-    operator.run(&no_faults);
+    // In a range that ends near the present, the date decides whether a pod has too few points.
+    operator.compare();
     let grafana = operator.url("/url", "Bearer");
     let bounds = [(&history.hourly, HOUR), (&history.five_minutes, 5)]
         .map(|(minutes, window)| Bounds::new(&thanos, original.url(), minutes, window));
@@ -219,14 +236,14 @@ fn no_step_of_the_guide_changes_a_graph() {
         assert!(operator.try_run(command).expect_err(command).contains("12 differ"));
     }
     operator.run(&["samples imported"]);
-    operator.run(&no_faults);
+    assert_eq!(operator.compare(), 0);
     check_all();
     operator.run(&[" 1h ", " 5m ", " raw ", "downsampled windows"]);
     check_all();
 
     // Steps 7 and 8: verify the history, and remove Thanos.
-    operator.run(&no_faults);
-    operator.run(&no_faults);
+    operator.compare();
+    assert_eq!(operator.compare(), 3, "a pod lives for too few hourly steps to rule out a bias");
     assert_eq!(operator.blocks.next(), None, "the test must use every block");
     operator.config["federation"] = json!({});
     operator.restart();

@@ -76,7 +76,7 @@ fn noise_passes_and_faults_fail() {
         let mut command = crate::tools(dir.path());
         let output =
             command.arg("compare").args(urls).args(flags.split(' ')).output().expect("run varve");
-        let text = String::from_utf8_lossy(&output.stdout);
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         let is_expected = expected.iter().all(|part| text.contains(part));
         assert!(output.status.success() == succeeds && is_expected, "{tenant}: {text}");
     };
@@ -85,12 +85,20 @@ fn noise_passes_and_faults_fail() {
     write(&url, "new", 4, "shop", healthy);
     write(&url, "short", 4, "shop", |pod, _| (pod != 3).then_some(1.0));
     set_panels(&FILTERED_PANELS);
-    check("new", true, &["0 differ, 0 have no data"]);
+    let counts =
+        "3 queries: 0 match, 0 differ, 0 have no data on either server, 3 are inconclusive";
+    check("new", false, &[counts, "Pods / memory > 100: ", "inconclusive; use a longer --range"]);
     check("short", false, &["Series that the new server lacks: 3", r#"pod="3"}"#, ", in memory"]);
 
+    // Only the lookup selects the pod that the new server lacks.
+    set_panels(&["memory{pod='0'} * on (pod) group_left () topk by (pod) (1, memory ^ 0)"]);
+    check("short", true, &["1 queries: 1 match"]);
+
     set_panels(&PANELS);
-    // The rates of the almost idle pod cannot rule out a bias.
-    check("new", true, &["apart from noise", "could hide a fault", "0 differ, 0 have no data"]);
+    // The short-lived pod passes `topk` too rarely to rule out a bias.
+    let counts =
+        "8 queries: 7 match, 0 differ, 0 have no data on either server, 1 are inconclusive";
+    check("new", true, &[counts, "could hide a fault: 1\n  Pods / topk(2, memory): 1 of 4"]);
     write(&url, "new", 1, "copy", healthy);
     check("new", false, &["Series that only the new server has", "sum(memory): 1 of 1 series"]);
 

@@ -19,7 +19,7 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    /// Returns whether a finding of this kind is listed in the terminal and fails its query.
+    /// Returns whether a finding of this kind fails its query.
     pub(super) fn is_fault(self) -> bool {
         self < Self::Inconclusive
     }
@@ -108,13 +108,17 @@ impl Findings {
         self.all.chunk_by(|a, b| a.kind == b.kind)
     }
 
-    /// Returns the lines for a terminal. They only count the queries with noise.
+    /// Returns the lines for a terminal. They only count the queries that match apart from noise.
     pub(super) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for section in self.sections().filter(|section| section[0].kind != Kind::Empty) {
             lines.push(format!("{}: {}", section[0].kind.heading(), section.len()));
-            for one in section.iter().filter(|one| one.kind.is_fault()) {
-                lines.push(format!("  {}: {}\n      {}", one.title, one.description, one.query));
+            for Finding { kind, title, description, query, .. } in section {
+                if kind.is_fault() {
+                    lines.push(format!("  {title}: {description}\n      {query}"));
+                } else if *kind == Kind::Inconclusive {
+                    lines.push(format!("  {title}: {description}"));
+                }
             }
         }
         lines

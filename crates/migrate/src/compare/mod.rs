@@ -102,9 +102,9 @@ struct Comparison {
 ///
 /// # Errors
 /// Fails if a server is unreachable, any results differ by more than noise, a valid query could not
-/// be compared, or no query has returned data. Each overridden variable and each sample selector must
-/// have data too. An inconclusive query is only reported. Also fails if the dashboards cannot be read
-/// or the report cannot be written.
+/// be compared, or no query matches. Each overridden variable and each sample selector must have
+/// data too. Apart from that, an inconclusive query is only reported. Also fails if the dashboards
+/// cannot be read or the report cannot be written.
 pub fn compare(
     options: CompareOptions,
     print: PrintFn,
@@ -157,7 +157,7 @@ pub fn compare(
         if inconclusive > 0 {
             print(
                 "an inconclusive query shows no fault, but noise could hide one in some of its series; \
-                 --report lists these queries, and a longer --range can decide them",
+                 --report shows its graph, and a longer --range can decide it",
             )?;
         }
         if let Some((name, _)) = comparison.has_data.iter().find(|(_, has_data)| !**has_data) {
@@ -170,6 +170,9 @@ pub fn compare(
             .into()),
             (0, 0, _) => {
                 Err("no data was compared; check the tenant headers, --end and --var".into())
+            }
+            (_, 0, 0) if equal == 0 => {
+                Err("every query with data is inconclusive; use a longer --range".into())
             }
             (_, 0, 0) => match empty_selectors.first() {
                 Some(selector) => Err(format!("--samples {selector} selects no data").into()),
@@ -318,6 +321,7 @@ impl Comparison {
                     match self.lost_in_operands(query).await {
                         Ok(lost) => difference = lost.unwrap_or(difference),
                         Err(reason) => {
+                            self.check_servers().await?;
                             self.record(Outcome::Inconclusive, texts, reason);
                             return Ok(Outcome::Inconclusive);
                         }

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use varve_promql::ast::{BinaryOp, DurationExpr, Expr, ExprKind, ValueType};
+use varve_promql::ast::{BinaryOp, Cardinality, DurationExpr, Expr, ExprKind, ValueType};
 use varve_promql::parse::{Options, parse_expr};
 
 use super::noise::{MIN_OBSERVATIONS, NoiseModel, SEPARATED_OBSERVATIONS};
@@ -110,12 +110,24 @@ fn is_filter(expr: &Expr) -> bool {
 
 /// Returns the largest parts of `query` that read series and have no filter. Returns none if the
 /// whole query has no filter.
+///
+/// The "one" side of a many-to-one join is omitted. It often selects far more series than the query
+/// uses, such as the pods of clusters that have not been imported yet.
 pub(super) fn filter_operands(query: &str) -> Vec<String> {
     let expr = parse_expr(query, &Options::all()).ok().filter(|expr| expr.contains(&is_filter));
     let Some(expr) = expr else { return Vec::new() };
+    let lookups = collect(&expr, |part| {
+        let ExprKind::Binary(binary) = &part.kind else { return None };
+        match binary.matching.as_ref()?.card {
+            Cardinality::ManyToOne => Some(binary.rhs.clone()),
+            Cardinality::OneToMany => Some(binary.lhs.clone()),
+            Cardinality::OneToOne | Cardinality::ManyToMany => None,
+        }
+    });
     let mut parts = collect(&expr, |part| {
+        let is_lookup = lookups.iter().any(|lookup| lookup.contains(&|inner| *inner == *part));
         let reads_series = part.value_type() == ValueType::Vector && !part.selectors().is_empty();
-        (reads_series && !part.contains(&is_filter)).then(|| part.clone())
+        (reads_series && !is_lookup && !part.contains(&is_filter)).then(|| part.clone())
     });
     parts.dedup_by(|inner, outer| outer.contains(&|part| *part == *inner));
     parts.iter().map(Expr::to_string).collect()

@@ -205,7 +205,7 @@ fn steady_or_equal_series_are_conclusive() {
 
 #[test]
 fn operands_are_the_largest_parts_without_a_filter() {
-    let cases: [(&str, &[&str]); 5] = [
+    let cases: [(&str, &[&str]); 7] = [
         ("sum(x == 0) > bool 1", &[]),
         (
             "topk(3, sum by (pod) (rate(x[5m] offset 1h)))",
@@ -213,6 +213,8 @@ fn operands_are_the_largest_parts_without_a_filter() {
         ),
         ("count(a / b > c) / count(d) or vector(0)", &["a / b", "c", "count(d)"]),
         ("bottomk(1, x > 0)", &["x"]),
+        ("sum(x * on (pod) group_left () topk by (pod) (1, max by (pod) (info)))", &["x"]),
+        ("info * on (pod) group_right () (x > 0)", &["x"]),
         ("max_over_time((x < 1)[1h:])", &["x"]),
     ];
     for (query, expected) in cases {
