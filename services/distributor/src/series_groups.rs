@@ -53,7 +53,9 @@ impl SeriesGrouping {
         if !self.overrides.is_empty() {
             groups.extend(series.map(|labels| self.by.iter().map(|n| labels.get(n)).collect()));
         }
-        let overrides = self.overrides.iter().filter_map(|GroupOverride { labels, max_series }| {
+        // Most appends have no new series, and must not visit each override.
+        let candidates = if groups.is_empty() { &[][..] } else { &self.overrides[..] };
+        let overrides = candidates.iter().filter_map(|GroupOverride { labels, max_series }| {
             let values = self.by.iter().map(|name| labels.get(name).map(String::as_str));
             let values = values.collect::<Option<Vec<_>>>().filter(|v| groups.contains(v))?;
             let values = values.into_iter().map(str::to_owned).collect();
