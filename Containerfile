@@ -1,7 +1,7 @@
 # The Varve image contains a static binary, CA certificates and a data directory. It is built
 # natively for each target platform, or under emulation:
 #
-#   docker buildx build -f Containerfile --platform linux/amd64,linux/arm64 -t varve:0.2.0 .
+#   docker buildx build -f Containerfile --platform linux/amd64,linux/arm64 -t varve:0.3.0 .
 #
 # The last stage is the only definition of the image. `make dist` combines it with cross-compiled
 # binaries (release/archive/build-stage), and `make kubernetes` runs its pods with the contents of
