@@ -4,7 +4,7 @@
 //!
 //! 1. Write a function that takes bytes and panics if an invariant is violated.
 //! 2. Write a function that returns a few valid inputs.
-//! 3. Add both functions to [`TARGETS`].
+//! 3. Add both functions to `TARGETS` in `targets.rs`.
 
 // The targets need the simulated disk, which a regular dependency must not enable.
 #![cfg(any(test, feature = "libfuzzer"))]
