@@ -12,7 +12,9 @@ _NEW_CERTIFICATE = (
 def issue(name, *alt_names):
     """Returns the paths of a new certificate and key for names such as DNS:a or IP:127.0.0.1."""
     if not CA_CERT.exists():
-        run(*_NEW_CERTIFICATE, "-subj", "/CN=authority", "-out", CA_CERT, "-keyout", _CA_KEY)
+        # Since Python 3.13, a TLS client rejects an authority that declares no key usage.
+        authority = ["-subj", "/CN=authority", "-addext", "keyUsage=critical,keyCertSign"]
+        run(*_NEW_CERTIFICATE, *authority, "-out", CA_CERT, "-keyout", _CA_KEY)
     certificate, key = STATE / f"{name}.crt", STATE / f"{name}.key"
     run(
         *_NEW_CERTIFICATE,
