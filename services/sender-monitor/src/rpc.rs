@@ -42,7 +42,7 @@ pub(crate) async fn poll_distributors(pool: &Pool, distributors: &[Address]) -> 
 async fn poll_distributor(pool: &Pool, address: &Address) -> Result<v1::SendersResponse, Error> {
     let mut client =
         WritersClient::new(channel(pool, address)?).max_decoding_message_size(MAX_MESSAGE);
-    let request = v1::SendersRequest { with_progress: true };
+    let request = v1::SendersRequest { with_former_progress: true, with_progress: true };
     let response = with_timeout(POLL_TIMEOUT, client.senders(request)).await;
     Ok(response.map_err(|e| status::error("distributor", &e))?.into_inner())
 }

@@ -14,6 +14,8 @@ pub(super) struct Queue {
     pub(super) labels: [(&'static str, &'static str); 4],
     /// The value of the `prometheus` label, which is empty by default.
     pub(super) prometheus: &'static str,
+    /// The value of the `prometheus_replica` label, which is empty by default.
+    pub(super) replica: &'static str,
     /// The timestamp of the last delivered sample.
     pub(super) sent_ms: i64,
 }
@@ -23,7 +25,7 @@ impl Queue {
     pub(super) fn new(metric: &'static str, cluster: &'static str, instance: &'static str) -> Self {
         let labels =
             [("__name__", metric), ("cluster", cluster), ("job", "api"), ("instance", instance)];
-        Self { labels, prometheus: "", sent_ms: SystemClock.now_ms() - 300_000 }
+        Self { labels, prometheus: "", replica: "", sent_ms: SystemClock.now_ms() - 300_000 }
     }
 
     /// Delivers all samples up to `end_ms` in one request.
@@ -42,8 +44,9 @@ impl Queue {
     }
 
     fn write(&self, varve: &Varve, samples: &[(i64, f64)]) {
-        let prometheus = (!self.prometheus.is_empty()).then_some(("prometheus", self.prometheus));
-        write(varve, &Vec::from_iter(self.labels.into_iter().chain(prometheus)), samples);
+        let external = [("prometheus", self.prometheus), ("prometheus_replica", self.replica)];
+        let external = external.into_iter().filter(|(_, value)| !value.is_empty());
+        write(varve, &Vec::from_iter(self.labels.into_iter().chain(external)), samples);
     }
 }
 
