@@ -55,7 +55,6 @@ pub(super) struct Environment {
     /// The notifications that Varve causes.
     pub(super) actual: Receiver,
     pub(super) overload: Overload,
-    pub(super) nodes: Nodes,
     /// A load balancer for the test's own requests.
     pub(super) client_link: Proxy,
     /// The Alertmanager of Varve.
@@ -63,6 +62,8 @@ pub(super) struct Environment {
     scale: Scale,
     sites: Vec<SiteServers>,
     short_lived_job: Option<ShortLivedJob>,
+    /// Dropped after all clients. Without its network, their requests would take the default route.
+    pub(super) nodes: Nodes,
     bucket_link: Proxy,
     _bucket: Server,
     _senders_alertmanager: Alertmanager,
