@@ -30,7 +30,7 @@ run() { # BENCHMARK
     write-connections) cost --servers varve,victoria --connections 16 write --series 20000,100000 --samples 16000000 ;;
     ha-pair) cost --servers varve write --ha-pair --series 100000 --samples 10000000 ;;
     replicas) cost replicas --scrapes 60 "${thanos[@]}" --cortex "$peers/cortex" ;;
-    replicas-real-time) cost replicas --real-time --series 300000 --scrapes 12 "${thanos[@]}" ;;
+    replicas-real-time) cost replicas --real-time --series 300000 --scrapes 8 "${thanos[@]}" ;;
     freshness) cost freshness --seconds 20 ;;
     bytes) cost bytes --series 4000 ${VARVE_SCRAPE_DATA:+--recorded "$VARVE_SCRAPE_DATA"} ;;
     memory) cost memory --series 100000 --interval 60 --rate 130000 ;;
