@@ -55,7 +55,7 @@ pub(crate) struct SeriesHandover {
     pending_until: Instant,
     /// A token that is canceled when no further series are expected soon.
     settled: CancellationToken,
-    /// A token that is canceled when the handover has completed or given up, before `settled`.
+    /// A token that is canceled when the handover has completed or timed out, before `settled`.
     ended: CancellationToken,
     /// The start in milliseconds since the Unix epoch, which is set once all series have arrived.
     complete_as_of: Arc<OnceLock<i64>>,
