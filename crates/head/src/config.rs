@@ -35,6 +35,9 @@ pub struct HeadConfig {
     pub verify_on_open: bool,
     /// The pool to which the head charges its series and metadata.
     pub series_memory: MemoryPool,
+    /// The pool for the stale markers that wait for the other server of an HA pair. Each tenant has a
+    /// fair share, above which its markers are discarded.
+    pub marker_memory: MemoryPool,
     /// The pool to which the head charges the data that is not sealed yet.
     pub open_samples: MemoryPool,
     /// The limit on concurrent seals, which the heads of a node share.
@@ -56,6 +59,7 @@ impl Default for HeadConfig {
             first_reference: 1,
             verify_on_open: true,
             series_memory: MemoryPool::new(u64::MAX),
+            marker_memory: MemoryPool::new(u64::MAX),
             open_samples: MemoryPool::new(u64::MAX),
             seals: SealLimiter::default(),
             cluster_format: varve_model::format::active,

@@ -189,6 +189,7 @@ pub(crate) struct Opener {
     pub metrics: varve_head::Metrics,
     pub raft: Host,
     pub series_memory: MemoryPool,
+    pub marker_memory: MemoryPool,
     pub open_samples: MemoryPool,
     pub seals: SealLimiter,
 }
@@ -221,6 +222,7 @@ impl Opener {
             // because 0 means "no reference".
             first_reference: (u64::from_le_bytes(random_bytes()) >> 2) | 1,
             series_memory: self.series_memory.clone(),
+            marker_memory: self.marker_memory.clone(),
             open_samples: self.open_samples.clone(),
             seals: self.seals.clone(),
             is_replicated: replicas.members.len() > 1,

@@ -213,6 +213,7 @@ pub fn start(
         let open_samples = config.seal_memory_threshold.0;
         let opener = Opener {
             series_memory: series_memory.pool.clone(),
+            marker_memory: series_memory.marker_pool(),
             open_samples: MemoryPool::of_process(MemoryUse::OpenSamples, open_samples),
             seals: SealLimiter::default(),
             dir: deps.data_dir.join(REPLICAS_DIR),

@@ -101,13 +101,17 @@ impl Partition {
     ) -> Result<Arc<Self>> {
         let (partition, verify) = (config.partition, config.verify_on_open);
         let load = move || seal::load(disk, dir, partition, verify);
-        let LoadedSeal { mut state, sealer } = blocking(partition, load).await??;
+        let LoadedSeal { mut state, sealer, markers } = blocking(partition, load).await??;
         let now_ms = clock.now_ms();
         state.follow_format((config.cluster_format)());
         for tenant in state.tenants.values_mut() {
             tenant.estimate_ages(now_ms);
             let expired = tenant.active.advance(age_at(now_ms, tenant.max_time), tenant.max_time);
             tenant.active.remove_expired(&expired, tenant.max_time);
+        }
+        state.marker_memory = config.marker_memory.clone();
+        for (id, markers) in markers {
+            state.add_dropped_markers(&id, markers);
         }
         let from = state.applied;
         let (failure, _) = watch::channel(None);

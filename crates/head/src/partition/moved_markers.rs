@@ -24,7 +24,8 @@ impl MovedMarkersReader {
     fn read(&self, hash: u64) -> Option<DroppedMarker> {
         let state = self.inner.shared.state.read();
         let tenant = state.tenants.get(&self.tenant)?;
-        let mut marker = state.dropped_markers.lock().get(&self.tenant)?.get(&hash)?.0.clone();
+        let mut marker =
+            state.dropped_markers.lock().get(&self.tenant)?.by_hash.get(&hash)?.0.clone();
         marker.hash_if_pending(Some(tenant)).filter(|hash| self.range.contains(*hash))?;
         if let SeriesId::Known(reference) = marker.series {
             marker.series = SeriesId::New(tenant.labels(reference));
@@ -49,7 +50,8 @@ impl Partition {
         let state = self.inner.shared.state.read();
         let all = state.dropped_markers.lock();
         let markers = all.get(tenant).filter(|_| state.has_durable_markers());
-        let hashes = markers.into_iter().flat_map(|markers| markers.keys().copied()).collect();
+        let hashes =
+            markers.into_iter().flat_map(|markers| markers.by_hash.keys().copied()).collect();
         MovedMarkersReader { inner: Arc::clone(&self.inner), tenant: tenant.clone(), range, hashes }
     }
 

@@ -12,6 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use varve_disk::Disk;
+use varve_model::TenantId;
 
 use crate::activity::page::INACTIVE;
 use crate::activity::released_groups::UnlabeledSeries;
@@ -23,6 +24,7 @@ use crate::seal::series_file;
 use crate::seal::write::{Sealer, SeriesFile};
 use crate::seal::{index_file, names};
 use crate::state::State;
+use crate::state::dropped_markers::DroppedMarker;
 use crate::state::tenant::Tenant;
 use crate::{HeadError, Result};
 
@@ -30,6 +32,8 @@ use crate::{HeadError, Result};
 pub(crate) struct LoadedSeal {
     pub(crate) state: State,
     pub(crate) sealer: Sealer,
+    /// The dropped stale markers by tenant. The caller adds them to `state` after setting their pool.
+    pub(crate) markers: BTreeMap<TenantId, Vec<DroppedMarker>>,
 }
 
 /// Loads the last seal in `dir`, creating the directory if necessary.
@@ -54,7 +58,7 @@ pub(crate) fn load(
     let path = sealer.dir.join(names::MANIFEST);
     let Some(body) = names::unwrap(&*sealer.disk, &path, manifest::MAGIC)? else {
         remove_orphans(&sealer)?;
-        return Ok(LoadedSeal { state: State::default(), sealer });
+        return Ok(LoadedSeal { state: State::default(), sealer, markers: BTreeMap::new() });
     };
     // A killed process may have renamed the manifest without syncing the directory. The log is
     // purged based on this manifest, so the rename must be durable.
@@ -123,15 +127,12 @@ pub(crate) fn load(
     for (tenant, inactive) in state.tenants.values_mut().zip(inactive_series) {
         inactive.into_iter().for_each(|reference| tenant.set_age(reference, INACTIVE));
     }
-    for (id, markers) in manifest.dropped_markers {
-        state.add_dropped_markers(&id, markers);
-    }
     remove_orphans(&sealer)?;
     if !is_indexed {
         sealer.remove(&sealer.dir.join(names::INDEX));
     }
     state.recount_memory();
-    Ok(LoadedSeal { state, sealer })
+    Ok(LoadedSeal { state, sealer, markers: manifest.dropped_markers })
 }
 
 /// Returns the state of a manifest's partition, with tenants that have no data yet.

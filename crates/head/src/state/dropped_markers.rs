@@ -4,12 +4,15 @@
 //! From [`DURABLE_MARKERS`] on, the markers are in the log, in seals and in handovers, so that any
 //! later leader can store them. They never affect how an entry is applied, and may differ between
 //! replicas: the leader adds a marker before its entry is applied, and each replica discards markers
-//! by its own clock.
+//! by its own clock. A replica also discards a marker for which it has no memory.
 
 use std::collections::{BTreeMap, HashMap};
+use std::time::Duration;
 
 use varve_model::format::DURABLE_MARKERS;
 use varve_model::{Labels, TenantId};
+use varve_runtime::memory::{Lease, MemoryPool};
+use varve_runtime::{Clock, RateLimitedLog, SystemClock};
 use varve_wire::batch::SeriesId;
 
 use crate::codec::{DecodeError, Reader, put_bytes, put_i64, put_u64};
@@ -18,8 +21,19 @@ use crate::series::writer::ServerId;
 use crate::state::State;
 use crate::state::tenant::Tenant;
 
-/// The last dropped marker of each of a tenant's series, by [`label_hash`].
-pub(crate) type TenantMarkers = HashMap<u64, (DroppedMarker, WaitProgress)>;
+static DISCARD_LOG: RateLimitedLog = RateLimitedLog::new(Duration::from_secs(60));
+
+/// The memory of a marker without its labels, in a hash table that is half full.
+const ENTRY_BYTES: usize = 2 * size_of::<(u64, DroppedMarker, WaitProgress)>();
+
+/// The last dropped marker of each of a tenant's series.
+#[derive(Debug)]
+pub(crate) struct TenantMarkers {
+    /// The markers by [`label_hash`].
+    pub(crate) by_hash: HashMap<u64, (DroppedMarker, WaitProgress)>,
+    /// The tenant's share of [`crate::HeadConfig::marker_memory`].
+    memory: MemoryPool,
+}
 
 /// A stale marker that was acknowledged but not stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +59,7 @@ pub(crate) struct DroppedMarker {
 }
 
 /// One replica's progress in the wait for the other server. A restart begins the wait again.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct WaitProgress {
     /// The start of the current period, in milliseconds since the Unix epoch.
     pub(crate) period_start_ms: Option<i64>,
@@ -55,6 +69,40 @@ pub(crate) struct WaitProgress {
     pub(crate) silent_periods: u8,
     /// Whether the marker is stored when it is appended again.
     pub(crate) is_due: bool,
+    _memory: Lease,
+}
+
+impl TenantMarkers {
+    pub(crate) fn new(tenant: &TenantId, pool: &MemoryPool) -> Self {
+        Self { by_hash: HashMap::new(), memory: pool.tenant(tenant.as_str()) }
+    }
+
+    /// Replaces the marker of the series with `hash`, and begins its wait. If the memory is exhausted,
+    /// the series has no marker afterward.
+    pub(crate) fn replace(&mut self, hash: u64, marker: DroppedMarker, start_ms: Option<i64>) {
+        self.by_hash.remove(&hash);
+        let labels = match &marker.series {
+            SeriesId::Known(_) => 0,
+            SeriesId::New(labels) => labels.memory(),
+        };
+        match self.memory.reserve((ENTRY_BYTES + labels) as u64) {
+            Ok(memory) => {
+                let wait = WaitProgress {
+                    period_start_ms: start_ms,
+                    periods: 0,
+                    silent_periods: 0,
+                    is_due: false,
+                    _memory: memory,
+                };
+                self.by_hash.insert(hash, (marker, wait));
+            }
+            Err(error) => {
+                if let Some(suppressed) = DISCARD_LOG.pass(SystemClock.monotonic()) {
+                    tracing::warn!(suppressed, %error, "discarding a waiting stale marker of an HA pair");
+                }
+            }
+        }
+    }
 }
 
 impl DroppedMarker {
@@ -144,7 +192,8 @@ impl State {
             return;
         }
         let (tenant, mut all) = (self.tenants.get(id), self.dropped_markers.lock());
-        let known = all.entry(id.clone()).or_default();
+        let known =
+            all.entry(id.clone()).or_insert_with(|| TenantMarkers::new(id, &self.marker_memory));
         for marker in markers {
             let hash = match &marker.series {
                 SeriesId::Known(reference) => {
@@ -153,12 +202,12 @@ impl State {
                 SeriesId::New(labels) => Some(label_hash(labels)),
             };
             let Some(hash) = hash else { continue };
-            let is_outdated = known.get(&hash).is_some_and(|(known, _)| {
+            let is_outdated = known.by_hash.get(&hash).is_some_and(|(known, _)| {
                 *known == marker
                     || (known.follows, known.revision) > (marker.follows, marker.revision)
             });
             if !is_outdated {
-                known.insert(hash, (marker, WaitProgress::default()));
+                known.replace(hash, marker, None);
             }
         }
     }
@@ -168,7 +217,8 @@ impl State {
         let mut sealed = BTreeMap::new();
         if self.has_durable_markers() {
             for (id, markers) in &*self.dropped_markers.lock() {
-                let (tenant, markers) = (self.tenants.get(id), markers.values().map(|(m, _)| m));
+                let tenant = self.tenants.get(id);
+                let markers = markers.by_hash.values().map(|(marker, _)| marker);
                 let pending = markers.filter(|marker| marker.hash_if_pending(tenant).is_some());
                 sealed.insert(id.clone(), pending.cloned().collect::<Vec<_>>());
             }

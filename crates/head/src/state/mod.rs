@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use varve_model::format::OLDEST;
 use varve_model::{TenantId, WINDOW_MS};
 use varve_runtime::failpoint;
+use varve_runtime::memory::MemoryPool;
 use varve_wal::{Entry, EntryKind};
 use varve_wire::batch::{BatchSeries, SeriesId, WriteBatch};
 
@@ -65,6 +66,8 @@ pub(crate) struct State {
     pub(crate) tenants: BTreeMap<TenantId, Tenant>,
     /// The dropped stale markers by tenant. The leader changes them under the read lock of the state.
     pub(crate) dropped_markers: Mutex<HashMap<TenantId, TenantMarkers>>,
+    /// The pool from which `dropped_markers` reserve their memory.
+    pub(crate) marker_memory: MemoryPool,
     /// The memory of all tenants.
     pub(crate) memory: HeadMemory,
     /// The cluster format. It determines the footprints and the files of a seal, but not the effect of
@@ -156,6 +159,7 @@ impl Default for State {
             releasing: Vec::new(),
             tenants: BTreeMap::new(),
             dropped_markers: Mutex::default(),
+            marker_memory: MemoryPool::new(u64::MAX),
             memory: HeadMemory::default(),
             format: OLDEST,
             removals: 0,

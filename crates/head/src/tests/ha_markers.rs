@@ -10,9 +10,10 @@ use varve_block::EncodedSeries;
 use varve_disk::Crash;
 use varve_model::format::DURABLE_MARKERS;
 use varve_model::{HashRange, TimeRange, stale_nan};
+use varve_runtime::memory::MemoryPool;
 use varve_wire::batch::WriteBatch;
 
-use super::harness::{Fixture, T0, floats, series, show, tenant};
+use super::harness::{Fixture, T0, config, floats, series, show, tenant};
 use super::random::block_on;
 use super::replicas::replicas;
 use crate::series::buffer::Value;
@@ -281,6 +282,34 @@ async fn follower_frees_a_marker_that_is_never_due() {
         cluster.pass_period(&[A, B]).await;
     }
     assert_eq!(count(), 0);
+}
+
+#[tokio::test]
+async fn waiting_markers_stay_within_their_memory() {
+    let pool = MemoryPool::new(1 << 20);
+    let config = HeadConfig { marker_memory: pool.clone(), ..config() };
+    let (mut head, none) = (Fixture::with_config(1, config).await, EarlierHeads::default());
+    warm_up(&head).await;
+
+    let all_memory = pool.reserve(pool.free()).unwrap();
+    send(&head, &none, A, &marker(60), 0).await;
+    assert_eq!(head.partition.moved_markers(&tenant("t"), HashRange::ALL).count(), 0);
+    drop(all_memory);
+
+    send(&head, &none, A, &marker(60), 0).await;
+    let reserved = pool.used();
+    assert!(reserved > 0);
+    head.partition.seal().await.unwrap();
+    head.partition.close().await;
+    head = head.crash(Crash::Power).await;
+    assert_eq!(pool.used(), reserved);
+
+    send(&head, &none, B, &scrape(65), 0).await;
+    for _ in 0..2 {
+        head.partition.store_dropped_markers().await.unwrap();
+        head.clock.advance(PERIOD);
+    }
+    assert_eq!(pool.used(), 0);
 }
 
 /// Release 0.2.0 could not read such entries and seals.

@@ -83,6 +83,12 @@ impl SeriesMemoryState {
         })
     }
 
+    /// Creates the part of the pool for the stale markers that wait for the other server of an HA pair.
+    /// It is a quarter of the reserve, so that the markers cannot block new series.
+    pub(crate) fn marker_pool(&self) -> MemoryPool {
+        self.pool.child("stale marker pool", MemoryUse::Series.setting(), self.pool.limit() / 12)
+    }
+
     /// Returns the limit in the current cluster format, in bytes.
     fn limit(&self) -> u64 {
         let is_reversible = format::active() < format::COMPACT_SERIES;

@@ -13,7 +13,7 @@ pub(super) struct NodeMemory {
     /// The memory of the replicas that accept appends.
     pub current: u64,
     /// The memory of the replicas of moved partitions, and of the series that a split has moved away.
-    /// It is freed after they have shipped.
+    /// It is freed after they have shipped. It includes the stale markers that wait briefly.
     pub retiring: u64,
 }
 

@@ -10,7 +10,7 @@ use varve_wire::batch::SeriesId;
 
 use super::stored::StoredSeries;
 use super::{HaSender, ServerNumbers};
-use crate::state::dropped_markers::{DroppedMarker, TenantMarkers, WaitProgress};
+use crate::state::dropped_markers::{DroppedMarker, TenantMarkers};
 
 /// The changes that one batch makes to its tenant's dropped markers.
 pub(super) struct MarkerRecorder<'a> {
@@ -33,7 +33,7 @@ impl MarkerRecorder<'_> {
     ) -> bool {
         let (HaSender { server, pair, now_ms, .. }, time) = (self.sender, sample.time);
         // A rebuilt summary lacks the other server, and would accept a repeated marker.
-        if let Some((marker, wait)) = self.markers.get(&stored.hash)
+        if let Some((marker, wait)) = self.markers.by_hash.get(&stored.hash)
             && (marker.sender, marker.time) == (server, time)
             && summary.newest() <= marker.follows
         {
@@ -45,7 +45,7 @@ impl MarkerRecorder<'_> {
         }
         let is_accepted = summary.accept(self.number, sample, stored);
         let follows = summary.newest();
-        let earlier = self.markers.get(&stored.hash).map(|(marker, _)| marker);
+        let earlier = self.markers.by_hash.get(&stored.hash).map(|(marker, _)| marker);
         let earlier = earlier.filter(|earlier| earlier.follows == follows);
         if earlier.is_some_and(|earlier| earlier.other == server)
             && !summary.may_be_source(self.number)
@@ -67,15 +67,14 @@ impl MarkerRecorder<'_> {
                 revision: earlier.map_or(0, |earlier| earlier.revision.saturating_add(1)),
             };
             self.recorded.push(marker.clone());
-            let wait = WaitProgress { period_start_ms: Some(now_ms), ..WaitProgress::default() };
-            self.markers.insert(stored.hash, (marker, wait));
+            self.markers.replace(stored.hash, marker, Some(now_ms));
         }
         is_accepted
     }
 
     /// Records whether the sender has ended a series, if the series' marker waits for the sender.
     pub(super) fn set_other_ended(&mut self, hash: u64, has_ended: bool) {
-        if let Some((marker, wait)) = self.markers.get_mut(&hash)
+        if let Some((marker, wait)) = self.markers.by_hash.get_mut(&hash)
             && marker.other == self.sender.server
         {
             marker.has_other_ended = has_ended;

@@ -17,7 +17,7 @@ use super::{HaDeduplicator, HaSender, HaTenant, ServerId};
 use crate::admission::skipped::SkippedSeries;
 use crate::state::State;
 use crate::state::decoded_batches::DecodedBatch;
-use crate::state::dropped_markers::{DroppedMarker, WaitProgress};
+use crate::state::dropped_markers::{DroppedMarker, TenantMarkers, WaitProgress};
 use crate::{AppendContext, AppendOutcome, Partition, Result};
 
 /// Maximum number of markers in one batch.
@@ -58,7 +58,7 @@ impl HaDeduplicator {
         let mut tenants = self.tenants.lock();
         tenants.values_mut().for_each(|ha| ha.last_batches.expire(now_ms));
         let state = state.read();
-        state.dropped_markers.lock().retain(|id, markers| {
+        state.dropped_markers.lock().retain(|id, TenantMarkers { by_hash: markers, .. }| {
             let (ha, tenant) = (tenants.entry(id.clone()).or_default(), state.tenants.get(id));
             let is_new_term = std::mem::replace(&mut ha.waits_term, state.term) != state.term;
             let is_current = ha.is_current(state.term, self.sequencer.failures());

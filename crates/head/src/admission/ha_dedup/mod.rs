@@ -42,7 +42,7 @@ use crate::series::end::SeriesEnd;
 use crate::series::prefetch::GROUP_SERIES;
 use crate::series::writer::ServerId;
 use crate::state::State;
-use crate::state::dropped_markers::DroppedMarker;
+use crate::state::dropped_markers::{DroppedMarker, TenantMarkers};
 use crate::state::tenant::{MAX_TIME, Tenant};
 use crate::{AppendOutcome, HeadError, Result};
 
@@ -178,7 +178,8 @@ impl HaDeduplicator {
         ha.in_flight.begin(ticket.number());
         let released_until = shipped::released_until(tenant);
         let mut dropped = state.dropped_markers.lock();
-        let markers = dropped.entry(batch.tenant.clone()).or_default();
+        let new_markers = || TenantMarkers::new(&batch.tenant, &state.marker_memory);
+        let markers = dropped.entry(batch.tenant.clone()).or_insert_with(new_markers);
         let mut recorder = MarkerRecorder { markers, sender, number: server, recorded: Vec::new() };
         let mut counts = [0; 3];
         let mut group = [None; GROUP_SERIES];
