@@ -118,7 +118,9 @@ impl Server {
         let page = self.client().get("/metrics")?;
         let matching = page.lines().filter_map(|line| line.strip_prefix(selector));
         let matching = matching.filter(|rest| rest.starts_with([' ', '{']));
-        Ok(matching.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok()).sum())
+        let values = matching.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok());
+        // An empty sum is -0, which reports would print.
+        Ok(values.sum::<f64>() + 0.0)
     }
 
     fn wait_ready(&mut self, timeout: Duration) -> io::Result<()> {
