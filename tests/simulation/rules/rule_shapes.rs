@@ -10,6 +10,8 @@ use super::scenario::{Cluster, NEVER};
 
 /// The recorded metric that all SLOs share.
 const SLI: &str = "slo:sli_error:ratio";
+/// The recorded metric whose series end in almost every evaluation.
+pub(super) const CHURN: &str = "ticks:by_sum";
 
 /// Returns the rules of a schedule. The rules of a group are adjacent.
 pub(super) fn generate(random: &mut StdRng, clusters: &[Cluster], duration: i64) -> Vec<Rule> {
@@ -43,7 +45,17 @@ pub(super) fn generate(random: &mut StdRng, clusters: &[Cluster], duration: i64)
         // These groups meet their interval only if they run concurrently.
         (0..10).for_each(|_| shapes.sloth(Some(HEAVY_MARKER)));
     }
-    shapes.rules
+    shapes.rules.into_iter().flat_map(with_churn).collect()
+}
+
+/// Follows a permanent sum of the ticks with a rule that records a new series for each new sum.
+fn with_churn(rule: Rule) -> impl Iterator<Item = Rule> {
+    let is_sum = rule.model.is_some_and(|model| model.condition == Condition::TickSum);
+    let churn = (is_sum && rule.deleted_at == NEVER).then(|| {
+        let expr = format!(r#"count_values without () ("sum", {})"#, rule.expr);
+        Rule { name: CHURN.to_owned(), expr, model: None, ..rule.clone() }
+    });
+    [rule].into_iter().chain(churn)
 }
 
 struct Shapes<'a> {

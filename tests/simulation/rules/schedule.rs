@@ -15,6 +15,7 @@ use varve_wire::v1;
 use super::alertmanager::Notification;
 use super::machine::{Environment, Machine};
 use super::rule_files;
+use super::rule_shapes::CHURN;
 use super::scenario::{Cause, FaultKind, NEVER, Part, Scenario};
 use super::senders::{self, PROMETHEUS, Queue, replica_label};
 use super::series::{self, Series};
@@ -38,6 +39,8 @@ pub(super) struct History {
     pub(super) notifications: Vec<Notification>,
     /// The stored results of the rules whose values the oracle checks.
     pub(super) recorded: Vec<varve_model::Series>,
+    /// The timestamps of the results of [`CHURN`] after which an older series was still visible.
+    pub(super) unended: Vec<i64>,
     /// For each deleted recording rule, the time of a query and the number of its remaining series.
     pub(super) remaining_series: Vec<(usize, i64, usize)>,
 }
@@ -65,6 +68,7 @@ pub(super) fn run(scenario: &Scenario) -> History {
         write_times: Vec::new(),
         notifications: Vec::new(),
         recorded: Vec::new(),
+        unended: Vec::new(),
         remaining_series: Vec::new(),
     };
     let mut schedule = Schedule { scenario, machines, queues, history, now: -1 };
@@ -77,6 +81,7 @@ pub(super) fn run(scenario: &Scenario) -> History {
     }
     schedule.history.notifications = environment.alertmanager.notifications();
     schedule.read_recorded_series();
+    schedule.find_unended_series();
     schedule.history
 }
 
@@ -202,6 +207,20 @@ impl Schedule<'_> {
             self.history.recorded = recorded;
             (0..REPEAT_PAUSE).for_each(|_| self.tick());
         }
+    }
+
+    /// Finds the results that lack a stale marker for a series of an earlier result.
+    fn find_unended_series(&mut self) {
+        let end = self.scenario.duration;
+        let [newest, oldest] =
+            ["max", "min"].map(|of| format!("{of} by (cluster) (timestamp({CHURN}))"));
+        let result = self.query(format!("({newest} > {oldest})[{end}s:15s]"), end);
+        let Some(QueryValue::Matrix(series)) = result else {
+            panic!("failed to query the recorded series: {result:?}")
+        };
+        let seconds = series.iter().flat_map(|series| &series.floats.values);
+        let times = seconds.map(|seconds| self.scenario.to_time((seconds * 1e3).round() as i64));
+        self.history.unended = times.collect();
     }
 
     /// Runs an instant query, and continues the schedule until it ends. Returns `None` if it fails.

@@ -85,8 +85,17 @@ impl GroupRunner {
             let outcomes = self.query_and_write(evaluation, rules, &mut query_time).await;
             let evaluated;
             (evaluated, rules) = rules.split_at(outcomes.len());
-            self.end_previous_series(evaluation, evaluated, &outcomes).await;
+            let has_result = |(i, at): (&usize, &Outcome)| at.replaced_series.as_ref().map(|_| *i);
+            let with_result: Vec<_> =
+                evaluated.iter().zip(&outcomes).filter_map(has_result).collect();
+            let ended = self.end_unknown_series(evaluation, &with_result).await;
             for (i, mut outcome) in evaluated.iter().zip(outcomes) {
+                // A failed repetition would delay the pages of an alerting rule.
+                if let Err(error) = &ended
+                    && evaluation.group.rules[*i].is_recording()
+                {
+                    outcome.error.get_or_insert_with(|| error.clone().into());
+                }
                 if let Some(name) = input.refused_input(*i).filter(|_| evaluation.is_live) {
                     outcome.error.get_or_insert_with(|| RuleError::refused_input(name));
                 }

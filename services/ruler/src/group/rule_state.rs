@@ -56,7 +56,7 @@ pub(crate) struct RuleState {
     pub(super) written_memory: Option<Arc<Lease>>,
     /// The timestamp of the last output.
     pub(super) written_ms: Option<i64>,
-    /// The timestamp of the output of an earlier owner or definition, until its series are ended.
+    /// The timestamp of an output that `written` may not cover, until its series are ended.
     pub(super) previous_ms: Option<i64>,
     pub(crate) alerts: Alerts,
     pub(crate) error: Option<String>,
@@ -118,7 +118,7 @@ impl RuleState {
 
     /// Continues the backlog that the previous owner of `group` has saved.
     pub(super) fn resume_backlog(&mut self, backlog: &Backlog, group: &Group) {
-        let timestamp_before = |slot: i64| Some(group.schedule.last(slot - 1) - group.offset);
+        let timestamp_before = |slot: i64| Some(group.timestamp_before(slot));
         if let Some(slots) = backlog.repeats.clone() {
             let live_ms = std::mem::replace(&mut self.written_ms, timestamp_before(slots.start));
             self.previous_ms = self.written_ms;

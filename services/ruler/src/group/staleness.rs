@@ -1,19 +1,20 @@
-//! Writes staleness markers for the series of an earlier owner or definition of a group.
+//! Writes stale markers for the series of an earlier owner, an earlier definition or a repeated
+//! evaluation of a group.
 //!
 //! These series are not known in memory. They are the stored series of the group's metrics that have
-//! a sample at the exact time of its last evaluation.
+//! a sample at the exact time of that evaluation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
+use std::sync::Arc;
 use std::time::Duration;
 
 use varve_model::{Error, LabelSet, Labels, METRIC_NAME, MatchOp, Matcher, literal_pattern};
 use varve_service::OutputSample;
 
 use super::evaluation::Evaluation;
-use super::outcome::Outcome;
 use super::{GroupRunner, RuleState, Shared};
-use crate::rules::{Group, GroupKey, Strategy};
+use crate::rules::{Group, GroupKey, RuleGraph, Strategy};
 use crate::state::{Output, SavedState};
 use crate::storage::{Scope, Storage};
 
@@ -23,23 +24,36 @@ const MAX_MARKER_DELAY_MS: i64 = 10 * 60_000;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl GroupRunner {
-    /// Marks the earlier series of the evaluated `rules` stale, unless a rule has continued them.
-    pub(super) async fn end_previous_series(
+    /// Writes markers for the series that the evaluated `rules` have ended, but do not have in memory.
+    ///
+    /// # Errors
+    /// Returns a retryable error if the evaluation must be repeated.
+    pub(super) async fn end_unknown_series(
         &self,
         evaluation: Evaluation<'_>,
         rules: &[usize],
-        outcomes: &[Outcome],
-    ) {
-        let (Evaluation { group, is_live, .. }, timestamp) = (evaluation, evaluation.timestamp());
+    ) -> Result<(), Error> {
+        self.end_previous_series(evaluation, rules).await?;
+        if !evaluation.is_live {
+            self.end_repeated_series(evaluation, rules).await?;
+        }
+        Ok(())
+    }
+
+    /// Marks the earlier series of `rules` stale, unless a rule has continued them.
+    async fn end_previous_series(
+        &self,
+        evaluation: Evaluation<'_>,
+        rules: &[usize],
+    ) -> Result<(), Error> {
+        let (Evaluation { group, is_live, .. }, marker_ms) = (evaluation, evaluation.timestamp());
         let mut by_time = BTreeMap::<i64, Vec<usize>>::new();
-        for (i, _) in rules.iter().zip(outcomes).filter(|(_, at)| at.replaced_series.is_some()) {
+        for i in rules {
             if let Some(time_ms) = self.with_rule(*i, is_live, |state| state.previous_ms) {
                 by_time.entry(time_ms).or_default().push(*i);
             }
         }
         for (time_ms, rules) in by_time {
-            let metrics = rules.iter().flat_map(|i| group.rules[*i].metrics()).map(str::to_owned);
-            let previous = Output { metrics: metrics.collect(), time_ms };
             // A rule that has not been evaluated yet ends its series later.
             let continues = |series: &Labels| {
                 (0..group.rules.len()).any(|i| {
@@ -51,66 +65,126 @@ impl GroupRunner {
                     })
                 })
             };
-            if self.shared.end_series(&group.key, &previous, timestamp, continues).await {
+            let previous = output_of(group, &rules, time_ms);
+            if self.shared.end_series(&group.key, &previous, marker_ms, continues).await? {
                 rules.iter().for_each(|i| self.with_rule(*i, is_live, |at| at.previous_ms = None));
             }
         }
+        Ok(())
     }
 
-    /// Marks the series of the metrics stale that the group no longer writes.
+    /// Ends the series of the last repeated slot that the live evaluations do not continue. The live
+    /// evaluation of that slot may have had fewer series, because samples have arrived since.
+    async fn end_repeated_series(
+        &self,
+        evaluation: Evaluation<'_>,
+        rules: &[usize],
+    ) -> Result<(), Error> {
+        let (Evaluation { group, slot, .. }, time_ms) = (evaluation, evaluation.timestamp());
+        let following = group.schedule.after(slot);
+        let mut overtaken_rules = Vec::new();
+        for i in rules {
+            let live = &mut self.state.lock().rules[*i];
+            if live.repeat.as_ref().is_some_and(|repeat| repeat.slots.end <= following) {
+                match live.written_ms > Some(time_ms) {
+                    true => overtaken_rules.push(*i),
+                    false => live.previous_ms = Some(time_ms),
+                }
+            }
+        }
+        if overtaken_rules.is_empty() {
+            return Ok(());
+        }
+        let marker_ms = following - group.offset;
+        // The samples of a live evaluation may be in flight, and other rules may be behind.
+        let continues = |series: &Labels| {
+            self.state.lock().rules.iter().enumerate().any(|(i, at)| {
+                let is_behind = at.repeat.is_some() || at.written_ms < Some(marker_ms);
+                at.written.contains(series)
+                    || (is_behind && !overtaken_rules.contains(&i) && group.may_write(i, series))
+            })
+        };
+        let previous = output_of(group, &overtaken_rules, time_ms);
+        self.shared.end_series(&group.key, &previous, marker_ms, continues).await?;
+        Ok(())
+    }
+
+    /// Writes markers for the metrics that the group no longer writes.
     pub(super) async fn end_removed_metrics(&self, group: &Group, slot: i64) {
         let Some(removed) = self.state.lock().removed_output.clone() else { return };
-        if self.shared.end_series(&group.key, &removed, slot - group.offset, |_| false).await {
+        let marker_ms = slot - group.offset;
+        if let Ok(true) = self.shared.end_series(&group.key, &removed, marker_ms, |_| false).await {
             self.state.lock().removed_output = None;
         }
     }
+}
+
+/// Returns the rules outside the group `key` that may write `series`, as groups and rule indexes.
+fn other_writers<'a>(
+    graph: &'a RuleGraph,
+    key: &'a GroupKey,
+    series: &'a Labels,
+) -> impl Iterator<Item = &'a (Arc<Group>, usize)> {
+    let writers = graph.writers(&key.tenant, series.metric_name()).iter();
+    writers.filter(move |(group, index)| group.key != *key && group.may_write(*index, series))
+}
+
+fn output_of(group: &Group, rules: &[usize], time_ms: i64) -> Output {
+    let metrics = rules.iter().flat_map(|i| group.rules[*i].metrics()).map(str::to_owned);
+    Output { metrics: metrics.collect(), time_ms }
 }
 
 impl Shared {
     /// Marks the series of a deleted group stale. Returns `false` if that must be repeated.
     pub(crate) async fn end_series_of(&self, key: &GroupKey, saved: &SavedState) -> bool {
         let Some(output) = &saved.output else { return true };
-        let time_ms = output.time_ms + (self.clock.now_ms() - saved.evaluated_ms);
-        self.end_series(key, output, time_ms, |_| false).await
+        let marker_ms = output.time_ms + (self.clock.now_ms() - saved.evaluated_ms);
+        self.end_series(key, output, marker_ms, |_| false).await.unwrap_or(false)
     }
 
-    /// Writes markers at `time_ms`, except for the series that this or another group continues.
-    /// Returns `false` after a retryable error, or while another group may yet continue a series.
+    /// Writes markers for the series of `previous`, unless this or another group continues them.
+    /// Returns `false` after a timeout, or while another group may yet continue a series.
+    ///
+    /// # Errors
+    /// Returns only retryable errors.
     async fn end_series(
         &self,
         key: &GroupKey,
         previous: &Output,
-        time_ms: i64,
+        marker_ms: i64,
         continues: impl Fn(&Labels) -> bool,
-    ) -> bool {
-        let age_ms = time_ms - previous.time_ms;
+    ) -> Result<bool, Error> {
+        let age_ms = marker_ms - previous.time_ms;
         if !(1..=MAX_MARKER_DELAY_MS).contains(&age_ms) {
-            return true;
+            return Ok(true);
         }
         let end = async {
             let mut series =
                 self.stored_series(key, &previous.metrics, (previous.time_ms, 1)).await?;
             series.retain(|series| !continues(series));
+            let graph = self.graph();
             let undecided =
                 series.extract_if(|at| self.may_continue(key, at, previous, age_ms)).count();
-            if !series.is_empty() {
-                let now = self.clock.now_ms();
-                let later = (now, (now - previous.time_ms).max(1));
+            // The own group may return to a series after a marker. Another group has other timestamps.
+            let is_shared = |at: &Labels| other_writers(&graph, key, at).next().is_some();
+            let (shared, own): (LabelSet, LabelSet) = series.into_iter().partition(is_shared);
+            for (series, until_ms) in [(own, marker_ms), (shared, self.clock.now_ms())] {
+                if series.is_empty() {
+                    continue;
+                }
+                let later = (until_ms, (until_ms - previous.time_ms).max(1));
                 let continued = self.stored_series(key, &previous.metrics, later).await?;
                 let markers =
                     series.difference(&continued).map(|at| OutputSample::new(at.clone(), None));
-                self.storage.write(&key.tenant, markers, time_ms).await?;
+                self.storage.write(&key.tenant, markers, marker_ms).await?;
             }
             Ok::<_, Error>(undecided == 0)
         };
-        match tokio::time::timeout(TIMEOUT, end).await {
-            Ok(Ok(is_finished)) => is_finished,
-            Ok(Err(error)) => {
-                tracing::warn!(group = key.name, %error, "failed to write staleness markers");
-                !error.kind.is_retryable()
-            }
-            Err(_) => false,
-        }
+        let result = tokio::time::timeout(TIMEOUT, end).await.unwrap_or(Ok(false));
+        result.or_else(|error| {
+            tracing::warn!(group = key.name, %error, "failed to write stale markers");
+            if error.kind.is_retryable() { Err(error) } else { Ok(true) }
+        })
     }
 
     /// Returns whether a rule of another group may write the series, and has not been evaluated since
@@ -124,11 +198,7 @@ impl Shared {
         age_ms: i64,
     ) -> bool {
         let (graph, default_interval) = (self.graph(), self.config.evaluation_interval.as_ms());
-        let mut writers = graph.writers(&key.tenant, series.metric_name()).iter();
-        writers.any(|(group, index)| {
-            if group.key == *key || !group.may_write(*index, series) {
-                return false;
-            }
+        other_writers(&graph, key, series).any(|(group, index)| {
             let position = self.checkpoints.latest(&group.key.id()).unwrap_or_default();
             let output = position.output.filter(|at| at.metrics.contains(series.metric_name()));
             let Some(Output { time_ms, .. }) = output else { return true };

@@ -60,8 +60,11 @@ impl GroupState {
         };
         state.assign(&group.rules, now);
         let written_ms = output.as_ref().map_or(evaluated_ms - group.offset, |at| at.time_ms);
+        // Release 0.2.0 saves one missed slot for all rules. All later slots are evaluated again.
+        let missed_since_ms = missed_since_ms.filter(|_| backlogs.is_empty());
+        let written_ms = missed_since_ms.map_or(written_ms, |slot| group.timestamp_before(slot));
         for (index, (rule, at)) in group.rules.iter().zip(&mut state.rules).enumerate() {
-            at.next_ms = missed_since_ms.filter(|_| backlogs.is_empty()).unwrap_or(state.next_ms);
+            at.next_ms = missed_since_ms.unwrap_or(state.next_ms);
             at.written_ms = (evaluated_ms > 0).then_some(written_ms);
             let same_name = backlogs.iter().filter(|backlog| backlog.name == rule.name);
             let is_unique =
@@ -103,8 +106,8 @@ impl GroupState {
             if let Some(repeat) = &mut rule.repeat {
                 [&mut repeat.slots.start, &mut repeat.slots.end].into_iter().for_each(align);
                 // The change may have interrupted a repetition before it wrote its stale markers.
-                let repeated_ms = self.group.schedule.last(repeat.slots.start - 1);
-                repeat.state.previous_ms.get_or_insert(repeated_ms - self.group.offset);
+                let repeated_ms = self.group.timestamp_before(repeat.slots.start);
+                repeat.state.previous_ms.get_or_insert(repeated_ms);
             }
         }
         let removed = previous.map(|mut output| {

@@ -179,6 +179,11 @@ impl Group {
         self.schedule.last(timestamp + self.offset) == timestamp + self.offset
     }
 
+    /// Returns the timestamp of the samples of the last slot before `slot`.
+    pub(crate) fn timestamp_before(&self, slot: i64) -> i64 {
+        self.schedule.last(slot - 1) - self.offset
+    }
+
     /// Returns the scope in which the group's expressions are evaluated.
     pub(crate) fn scope(&self) -> Scope<'_> {
         let GroupKey { tenant, each, .. } = &self.key;

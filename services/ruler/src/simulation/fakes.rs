@@ -1,6 +1,7 @@
 //! The clock, storage and Alertmanager of the simulation.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,9 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use varve_alerting::{AlertSink, OutgoingAlert};
-use varve_model::{Error, ErrorKind, Labels, Matcher, Metadata, TenantId, TimeRange};
+use varve_model::{
+    Error, ErrorKind, Labels, METRIC_NAME, Matcher, Metadata, TenantId, TimeRange, is_stale,
+};
 use varve_promql::explain::PlanNode;
 use varve_promql::source::{MemoryBudget, Reservation};
 use varve_promql::value::{InstantSample, QueryValue, ReadEstimate, Value};
@@ -19,7 +22,7 @@ use varve_service::{
     QueryResponse, RangeQuery, ReadLimits, SamplesQuery, SeriesExemplars, SeriesQuery,
     SeriesStream, StorageUsage, UsageQuery, WriteResult, Writer,
 };
-use varve_wire::remote_write::RawRequest;
+use varve_wire::remote_write::{Fingerprints, RawRequest};
 
 /// The time at which each simulation starts, in milliseconds since the epoch.
 pub(super) const START_MS: i64 = 1_800_000_000_000;
@@ -74,12 +77,36 @@ impl Alertmanager {
 pub(super) struct Data {
     /// The time up to which the metric `broken` has samples. All other metrics have none.
     pub(super) broken_until_ms: i64,
+    /// The period in which `broken` has no samples.
+    pub(super) broken_gap: Range<i64>,
+    /// The written samples by timestamp, as if all were of the series `copy`. `None` is a stale marker.
+    pub(super) recorded: BTreeMap<i64, Option<f64>>,
+    /// The number of the next reads of `copy` that fail.
+    pub(super) failing_reads: usize,
     /// The expression and time of each successful rule query.
     pub(super) queries: BTreeSet<(String, i64)>,
     /// The durations of the next queries, in reverse order.
     pub(super) stall_seconds: Vec<u64>,
     /// The budget from which each result reserves one byte.
     pub(super) budget: Option<Arc<dyn MemoryBudget>>,
+}
+
+impl Data {
+    /// Returns the labels of the result of `expr`, if it has a result.
+    fn evaluate(&mut self, expr: &str, time_ms: i64) -> Result<Option<Labels>, Error> {
+        let Some(range) = expr.strip_prefix(r#"last_over_time({__name__=~"copy"}["#) else {
+            let has_sample = time_ms <= self.broken_until_ms && !self.broken_gap.contains(&time_ms);
+            return Ok((expr.starts_with("broken") && has_sample).then(Labels::empty));
+        };
+        if self.failing_reads > 0 {
+            self.failing_reads -= 1;
+            return Err(Error::new(ErrorKind::Unavailable, "the partition has no leader"));
+        }
+        let range_ms: i64 = range.trim_end_matches("ms])").parse().unwrap();
+        let mut samples = self.recorded.range(time_ms - range_ms + 1..=time_ms);
+        let has_sample = samples.any(|(_, value)| value.is_some());
+        Ok(has_sample.then(|| Labels::from_pairs([(METRIC_NAME, "copy")]).unwrap()))
+    }
 }
 
 /// One ruler's access to the samples.
@@ -118,11 +145,9 @@ querier! {
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
             let mut data = self.data.lock();
-            let has_sample = text.starts_with("broken") && time_ms <= data.broken_until_ms;
-            let sample =
-                InstantSample { labels: Labels::empty(), time_ms, value: Value::Float(1.0) };
+            let sample = |labels| InstantSample { labels, time_ms, value: Value::Float(1.0) };
+            let samples = data.evaluate(&text, time_ms)?.map(sample).into_iter().collect();
             data.queries.insert((text, time_ms));
-            let samples = has_sample.then_some(sample).into_iter().collect();
             let reservation =
                 data.budget.as_ref().map(|b| Arc::new(Reservation::new(b, 1).unwrap()));
             Ok(QueryResponse { reservation, ..QueryResponse::from(QueryValue::Vector(samples)) })
@@ -163,7 +188,16 @@ impl Writer for FakeStorage {
         Admission::default()
     }
 
-    async fn write(&self, _: TenantId, _: RawRequest) -> WriteResult {
+    async fn write(&self, tenant: TenantId, request: RawRequest) -> WriteResult {
+        let recorded = &mut self.data.lock().recorded;
+        let written = request.walk(&Fingerprints::new([0; 16]).tenant(&tenant), |_, series, _| {
+            for sample in series.iter().flat_map(|series| series.floats.iter()) {
+                let value = Some(sample.value).filter(|value| !is_stale(*value));
+                recorded.entry(sample.time).or_insert(value);
+            }
+            Ok(())
+        });
+        written.unwrap();
         WriteResult::default()
     }
 }

@@ -1,6 +1,7 @@
-//! Tests of ownership and resending on a simulated clock. `tests/simulation` covers late data.
+//! Tests of ownership, resending and stale markers on a simulated clock. `tests/simulation` covers late data.
 
 mod evaluation;
 mod fakes;
 mod ownership;
+mod stale_markers;
 mod world;

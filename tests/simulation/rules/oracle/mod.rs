@@ -34,7 +34,7 @@ const MAX_SENDER_WAIT: i64 = 900;
 const DETECTION_DELAY: i64 = 35;
 
 /// The kinds of checks. A run of many schedules must apply all of them.
-pub(super) const CHECKS: [&str; 17] = [
+pub(super) const CHECKS: [&str; 18] = [
     "pages_on_time",
     "pages_despite_fault",
     "pages_after_lag",
@@ -47,6 +47,7 @@ pub(super) const CHECKS: [&str; 17] = [
     "records_exactly",
     "records_exactly_after_wait",
     "records_every_slot",
+    "recorded_series_end",
     "deleted_series_end",
     "sender_down_fires",
     "sender_down_is_silent",
@@ -147,6 +148,7 @@ pub(super) fn check(scenario: &Scenario, history: &History) -> Report {
             None => records::check(&output, &mut report),
         }
     }
+    records::check_stale_markers(scenario, history, &mut report);
     records::check_deletions(scenario, history, &mut report);
     sender_alerts::check(scenario, history, &mut report);
     report

@@ -2,7 +2,8 @@
 
 use super::conditions::{Evaluator, Truth};
 use super::delays::{self, Delays};
-use super::{Output, Report};
+use super::{Output, QUERY_OFFSET, Report};
+use crate::rules::rule_shapes::CHURN;
 use crate::rules::scenario::{FaultKind, NEVER, Scenario, Span, overlap};
 use crate::rules::schedule::History;
 
@@ -48,6 +49,17 @@ pub(super) fn check(output: &Output<'_>, report: &mut Report) {
         let why = || format!("no result in {missing:?}, between results for {previous} and {next}");
         report.check("records_every_slot", &name, missing.is_none(), why);
     }
+}
+
+/// Checks that each result ends the series that it does not continue.
+pub(super) fn check_stale_markers(scenario: &Scenario, history: &History, report: &mut Report) {
+    // The series of a renamed group end like those of a deleted group.
+    let renamed_at = scenario.edits.iter().max().filter(|_| scenario.edits.len() > 1);
+    let is_renaming =
+        |slot| renamed_at.is_some_and(|at| (at - QUERY_OFFSET..at + 150).contains(slot));
+    let unended = history.unended.iter().find(|slot| !is_renaming(*slot));
+    let why = || format!("an older series remains after the result for {unended:?}");
+    report.check("recorded_series_end", CHURN, unended.is_none(), why);
 }
 
 /// Checks that the series of deleted rules have ended, unless a fault may have delayed the ruler.
