@@ -27,6 +27,18 @@ impl Prometheus {
 
     /// Like [`Self::start`], for a caller that already has the program.
     pub fn run(program: &Program, name: &str, dir: &Path, config: &str, features: &str) -> Self {
+        Self::run_with_flush_deadline(program, name, dir, (config, features), "2s")
+    }
+
+    /// Like [`Self::run`], with the time after which a remote write queue discards its samples when it
+    /// stops or changes its number of shards.
+    pub fn run_with_flush_deadline(
+        program: &Program,
+        name: &str,
+        dir: &Path,
+        (config, features): (&str, &str),
+        deadline: &str,
+    ) -> Self {
         let (port, path) = (free_port(), dir.join(format!("{name}.yml")));
         std::fs::write(&path, config).expect("write configuration");
         let mut command = program.command();
@@ -35,7 +47,7 @@ impl Prometheus {
         command.arg(format!("--web.listen-address=127.0.0.1:{port}"));
         command.args(["--web.enable-remote-write-receiver", "--web.enable-otlp-receiver"]);
         command.args(["--enable-feature", features]);
-        command.arg("--storage.remote.flush-deadline=2s");
+        command.arg(format!("--storage.remote.flush-deadline={deadline}"));
         let process = Process::start(name, dir, &mut command);
         let mut server =
             Self { process, command, name: name.to_owned(), dir: dir.to_owned(), port };

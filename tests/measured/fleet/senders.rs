@@ -89,7 +89,10 @@ impl SenderSetup<'_> {
             None => {}
         }
         let (name, file) = (format!("{}-{suffix}", self.site.name), config.file.to_string());
-        let prometheus = Prometheus::run(self.program, &name, self.dir, &file, &config.features);
+        // A queue that reshards at the start of a fault must not discard its samples.
+        let settings = (file.as_str(), config.features.as_str());
+        let prometheus =
+            Prometheus::run_with_flush_deadline(self.program, &name, self.dir, settings, "1h");
         Sender { replica, shard, prometheus, link }
     }
 
