@@ -46,7 +46,8 @@ impl GroupRunner {
         evaluation: Evaluation<'_>,
         rules: &[usize],
     ) -> Result<(), Error> {
-        let (Evaluation { group, is_live, .. }, marker_ms) = (evaluation, evaluation.timestamp());
+        let (Evaluation { group, slot, is_live, .. }, marker_ms) =
+            (evaluation, evaluation.timestamp());
         let mut by_time = BTreeMap::<i64, Vec<usize>>::new();
         for i in rules {
             if let Some(time_ms) = self.with_rule(*i, is_live, |state| state.previous_ms) {
@@ -57,8 +58,11 @@ impl GroupRunner {
             // A rule that has not been evaluated yet ends its series later.
             let continues = |series: &Labels| {
                 (0..group.rules.len()).any(|i| {
-                    let is_pending =
-                        |at: &RuleState| at.previous_ms.is_some() && !rules.contains(&i);
+                    let is_pending = |at: &RuleState| {
+                        let repeats_slot =
+                            at.repeat.as_ref().is_some_and(|at| at.slots.contains(&slot));
+                        (at.previous_ms.is_some() || repeats_slot) && !rules.contains(&i)
+                    };
                     self.with_rule(i, is_live, |at| {
                         at.written.contains(series)
                             || (is_pending(at) && group.may_write(i, series))
@@ -96,12 +100,13 @@ impl GroupRunner {
             return Ok(());
         }
         let marker_ms = following - group.offset;
-        // The samples of a live evaluation may be in flight, and other rules may be behind.
+        // The samples of a live evaluation may be in flight, and a rule may have yet to evaluate the slot.
         let continues = |series: &Labels| {
             self.state.lock().rules.iter().enumerate().any(|(i, at)| {
-                let is_behind = at.repeat.is_some() || at.written_ms < Some(marker_ms);
-                at.written.contains(series)
-                    || (is_behind && !overtaken_rules.contains(&i) && group.may_write(i, series))
+                let repeats_slot =
+                    at.repeat.as_ref().is_some_and(|at| at.slots.contains(&following));
+                let is_behind = repeats_slot || at.written_ms < Some(marker_ms);
+                at.written.contains(series) || (is_behind && group.may_write(i, series))
             })
         };
         let previous = output_of(group, &overtaken_rules, time_ms);
