@@ -33,6 +33,7 @@ mod leaders;
 mod liveness;
 mod lookups;
 mod metrics;
+mod once_read;
 mod peer;
 mod resolution_plan;
 mod select;

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, FutureExt, Shared};
+use futures::future::BoxFuture;
 use varve_model::{Matcher, TimeRange};
 use varve_promql::source::{Rollups, Selection};
 
 use crate::Session;
+use crate::once_read::OnceRead;
 use crate::select::Account;
-
 use crate::source::ReadResult;
 
 /// Maximum length of a shared read that combines different time ranges, in milliseconds. A longer
@@ -22,7 +22,7 @@ pub(crate) struct SharedRead {
     range: TimeRange,
     /// Number of selects that have not used the result yet.
     left: usize,
-    gathered: Option<Shared<BoxFuture<'static, ReadResult>>>,
+    gathered: OnceRead,
 }
 
 impl SharedRead {
@@ -41,7 +41,7 @@ impl SharedRead {
             let mut same = all.iter_mut().filter(|read| read.matchers == matchers);
             match same.find_map(|read| Some((join(read)?, read))) {
                 Some((joined, read)) => (read.range, read.left) = (joined, read.left + 1),
-                None => all.push(Self { matchers, range, left: 1, gathered: None }),
+                None => all.push(Self { matchers, range, left: 1, gathered: OnceRead::default() }),
             }
         }
         all.retain(|read| read.left > 1);
@@ -69,20 +69,17 @@ impl SharedRead {
         session: &Arc<Session>,
         account: Account,
     ) -> BoxFuture<'static, ReadResult> {
-        let gathered = self.gathered.get_or_insert_with(|| {
+        self.gathered.get_or_start(|| {
             let (matchers, rollups) = (Arc::clone(&self.matchers), Rollups::default());
             let selection = Selection::new(matchers, self.range, rollups);
             let session = Arc::clone(session);
-            let read =
-                async move { session.select_encoded(&selection, account).await.map(Arc::new) };
-            read.boxed().shared()
-        });
-        gathered.clone().boxed()
+            async move { session.select_encoded(&selection, account).await.map(Arc::new) }
+        })
     }
 
     /// Discards a failed result, so that the next select starts the read again.
     pub(crate) fn reset(&mut self) {
-        self.gathered = None;
+        self.gathered = OnceRead::default();
     }
 }
 

@@ -6,6 +6,7 @@
 
 mod layout;
 mod random_queries;
+mod restarts;
 mod scripts;
 mod thanos_history;
 

@@ -5,7 +5,7 @@ mod probe;
 
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, FutureExt, Shared};
+use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
@@ -19,6 +19,7 @@ use self::probe::Probes;
 pub(crate) use self::probe::SERIES_BYTES;
 use crate::Session;
 use crate::budget::Cap;
+use crate::once_read::OnceRead;
 use crate::select::Account;
 use crate::select_result::{ReadOptions, SelectResult};
 use crate::shared_reads::{MAX_JOINED_RANGE_MS, SharedRead};
@@ -60,17 +61,31 @@ struct PendingRead {
     selection: Selection,
     /// Number of selects that have not used the result yet.
     left: usize,
-    gathered: Shared<BoxFuture<'static, ReadResult>>,
+    /// The prefetch, until a select waits for it. Dropping the `JoinSet` cancels the prefetch.
+    prefetch: JoinSet<ReadResult>,
+    gathered: OnceRead,
 }
 
 impl PendingRead {
-    /// Wraps `read` for use by all selects that are identical to `request`.
-    fn new(
-        request: &SelectRequest,
-        read: impl Future<Output = ReadResult> + Send + 'static,
-    ) -> Self {
+    /// Creates the read for all selects that are identical to `request`.
+    fn new(request: &SelectRequest) -> Self {
         let (selection, left) = (request.selection.clone(), request.uses.max(1));
-        Self { selection, left, gathered: read.boxed().shared() }
+        Self { selection, left, prefetch: JoinSet::new(), gathered: OnceRead::default() }
+    }
+
+    /// Returns the shared result. `read` runs unless another read or the prefetch provides the result.
+    fn get(
+        &mut self,
+        read: impl Future<Output = ReadResult> + Send + 'static,
+    ) -> BoxFuture<'static, ReadResult> {
+        let mut prefetch = std::mem::take(&mut self.prefetch);
+        self.gathered.get_or_start(|| async move {
+            match prefetch.join_next().await {
+                Some(Ok(Ok(gathered))) => Ok(gathered),
+                // There is no prefetch, or it has exceeded its memory limit or failed.
+                _ => read.await,
+            }
+        })
     }
 
     fn is_for(&self, request: &SelectRequest) -> bool {
@@ -138,23 +153,22 @@ impl SessionSource {
 
     /// Returns the read that this select shares with identical selects of the same query.
     fn shared(&self, request: &SelectRequest) -> BoxFuture<'static, ReadResult> {
+        let read = self.read(request, Arc::clone(&request.budget));
         let mut shared = self.shared.lock();
         let index = match shared.iter().position(|s| s.is_for(request)) {
             Some(index) => index,
+            None if request.uses < 2 => return read.boxed(),
             None => {
-                let read = self.read(request, Arc::clone(&request.budget));
-                if request.uses < 2 {
-                    return read.boxed();
-                }
-                shared.push(PendingRead::new(request, read));
+                shared.push(PendingRead::new(request));
                 shared.len() - 1
             }
         };
-        shared[index].left = shared[index].left.saturating_sub(1);
-        match shared[index].left {
-            0 => shared.swap_remove(index).gathered.boxed(),
-            _ => shared[index].gathered.clone().boxed(),
+        let gathered = shared[index].get(read);
+        shared[index].left -= 1;
+        if shared[index].left == 0 {
+            shared.swap_remove(index);
         }
+        gathered
     }
 }
 
@@ -183,19 +197,9 @@ impl SeriesSource for SessionSource {
         }
         let limit = self.session.reader.config.max_memory_per_query.0 / PREFETCH_BUDGET_DIVISOR;
         let bounded = Cap::new(limit).apply(Arc::clone(&request.budget));
-        // Dropping the `JoinSet` cancels the prefetch.
-        let mut early = JoinSet::new();
-        early
-            .spawn(trace::inherit(self.session.reader.meter.measure(self.read(&request, bounded))));
-        let late = self.read(&request, Arc::clone(&request.budget));
-        let read = async move {
-            match early.join_next().await {
-                Some(Ok(Ok(gathered))) => Ok(gathered),
-                // The prefetch exceeded its memory limit or failed, so read again.
-                _ => late.await,
-            }
-        };
-        shared.push(PendingRead::new(&request, read));
+        let (mut pending, read) = (PendingRead::new(&request), self.read(&request, bounded));
+        pending.prefetch.spawn(trace::inherit(self.session.reader.meter.measure(read)));
+        shared.push(pending);
     }
 
     fn count(&self, selection: Selection) -> BoxFuture<'static, Result<u64, Error>> {

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, FutureExt, try_join_all};
+use futures::future::{BoxFuture, try_join_all};
 use parking_lot::Mutex;
 use varve_model::{Error, ErrorKind, Matcher};
 use varve_promql::source::SelectRequest;
@@ -56,7 +56,7 @@ impl SessionSource {
         let reads: Vec<_> =
             requests.iter().map(|one| self.start_probe(one, &cap, max_series)).collect();
         let Err(error) = try_join_all(reads).await else { return Ok(true) };
-        // Drop the unfinished reads, because they hold memory and the ingesters' read permits.
+        // Discard the results, because they hold memory or are errors of the probe's limits.
         for request in requests {
             self.shared.lock().retain(|read| !read.is_for(request));
             let mut all = self.cross_query.lock();
@@ -81,14 +81,12 @@ impl SessionSource {
             let account = Account { max_series, ..Account::new(cap.apply(self.session.budget())) };
             return read.start(&self.session, account);
         }
-        let mut shared = self.shared.lock();
-        if let Some(pending) = shared.iter().find(|read| read.is_for(request)) {
-            return pending.gathered.clone().boxed();
-        }
         let budget = cap.apply(self.probes.cap.apply(Arc::clone(&request.budget)));
-        let pending = PendingRead::new(request, self.limited_read(request, budget, max_series));
-        let read = pending.gathered.clone().boxed();
-        shared.push(pending);
-        read
+        let mut shared = self.shared.lock();
+        let index = shared.iter().position(|read| read.is_for(request)).unwrap_or_else(|| {
+            shared.push(PendingRead::new(request));
+            shared.len() - 1
+        });
+        shared[index].get(self.limited_read(request, budget, max_series))
     }
 }
