@@ -98,6 +98,11 @@ impl GroupRunner {
 }
 
 impl RuleState {
+    /// Returns whether `slot` is one of the missed slots that have yet to be repeated.
+    pub(super) fn will_repeat(&self, slot: i64) -> bool {
+        self.repeat.as_ref().is_some_and(|repeat| repeat.slots.contains(&slot))
+    }
+
     /// Adds slots to repeat. The repetition starts from the current state, unless one is in progress.
     pub(super) fn add_repeats(&mut self, slots: Range<i64>) {
         match &mut self.repeat {

@@ -59,9 +59,7 @@ impl GroupRunner {
             let continues = |series: &Labels| {
                 (0..group.rules.len()).any(|i| {
                     let is_pending = |at: &RuleState| {
-                        let repeats_slot =
-                            at.repeat.as_ref().is_some_and(|at| at.slots.contains(&slot));
-                        (at.previous_ms.is_some() || repeats_slot) && !rules.contains(&i)
+                        (at.previous_ms.is_some() || at.will_repeat(slot)) && !rules.contains(&i)
                     };
                     self.with_rule(i, is_live, |at| {
                         at.written.contains(series)
@@ -103,9 +101,7 @@ impl GroupRunner {
         // The samples of a live evaluation may be in flight, and a rule may have yet to evaluate the slot.
         let continues = |series: &Labels| {
             self.state.lock().rules.iter().enumerate().any(|(i, at)| {
-                let repeats_slot =
-                    at.repeat.as_ref().is_some_and(|at| at.slots.contains(&following));
-                let is_behind = repeats_slot || at.written_ms < Some(marker_ms);
+                let is_behind = at.will_repeat(following) || at.written_ms < Some(marker_ms);
                 at.written.contains(series) || (is_behind && group.may_write(i, series))
             })
         };
@@ -170,7 +166,8 @@ impl Shared {
             let graph = self.graph();
             let undecided =
                 series.extract_if(|at| self.may_continue(key, at, previous, age_ms)).count();
-            // The own group may return to a series after a marker. Another group has other timestamps.
+            // This group can write a series again after its marker. Another group has other
+            // timestamps, so any later sample of a shared series continues that series.
             let is_shared = |at: &Labels| other_writers(&graph, key, at).next().is_some();
             let (shared, own): (LabelSet, LabelSet) = series.into_iter().partition(is_shared);
             for (series, until_ms) in [(own, marker_ms), (shared, self.clock.now_ms())] {
