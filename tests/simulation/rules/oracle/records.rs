@@ -53,7 +53,7 @@ pub(super) fn check(output: &Output<'_>, report: &mut Report) {
 
 /// Checks that each result ends the series that it does not continue.
 pub(super) fn check_stale_markers(scenario: &Scenario, history: &History, report: &mut Report) {
-    // The series of a renamed group end like those of a deleted group.
+    // A rename deletes the old group, whose series end only after the new group's first result.
     let renamed_at = scenario.edits.iter().max().filter(|_| scenario.edits.len() > 1);
     let is_renaming =
         |slot| renamed_at.is_some_and(|at| (at - QUERY_OFFSET..at + 150).contains(slot));
