@@ -88,13 +88,10 @@ impl GroupRunner {
             let has_result = |(i, at): (&usize, &Outcome)| at.replaced_series.as_ref().map(|_| *i);
             let with_result: Vec<_> =
                 evaluated.iter().zip(&outcomes).filter_map(has_result).collect();
-            let ended = self.end_unknown_series(evaluation, &with_result).await;
+            let mut marker_errors = self.end_unknown_series(evaluation, &with_result).await;
             for (i, mut outcome) in evaluated.iter().zip(outcomes) {
-                // A failed repetition would delay the pages of an alerting rule.
-                if let Err(error) = &ended
-                    && evaluation.group.rules[*i].is_recording()
-                {
-                    outcome.error.get_or_insert_with(|| error.clone().into());
+                if let Some(error) = marker_errors.remove(i) {
+                    outcome.error.get_or_insert_with(|| error.into());
                 }
                 if let Some(name) = input.refused_input(*i).filter(|_| evaluation.is_live) {
                     outcome.error.get_or_insert_with(|| RuleError::refused_input(name));

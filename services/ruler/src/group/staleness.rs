@@ -22,22 +22,36 @@ use crate::storage::{Scope, Storage};
 const MAX_MARKER_DELAY_MS: i64 = 10 * 60_000;
 /// Timeout for finding and marking the series.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of consecutive evaluations that are repeated only because their markers have failed.
+/// Each repetition delays the later missed slots, and the rules that read them, by one interval.
+const MAX_RETRIES: u8 = 2;
 
 impl GroupRunner {
     /// Writes markers for the series that the evaluated `rules` have ended, but do not have in memory.
     ///
-    /// # Errors
-    /// Returns a retryable error if the evaluation must be repeated.
+    /// Returns a retryable error for each rule that must repeat the evaluation. An alerting rule never
+    /// does, because the repetition would delay its pages.
     pub(super) async fn end_unknown_series(
         &self,
         evaluation: Evaluation<'_>,
         rules: &[usize],
-    ) -> Result<(), Error> {
-        self.end_previous_series(evaluation, rules).await?;
-        if !evaluation.is_live {
-            self.end_repeated_series(evaluation, rules).await?;
+    ) -> BTreeMap<usize, Error> {
+        let mut result = self.end_previous_series(evaluation, rules).await;
+        if result.is_ok() && !evaluation.is_live {
+            result = self.end_repeated_series(evaluation, rules).await;
         }
-        Ok(())
+        let mut errors = BTreeMap::new();
+        for &i in rules.iter().filter(|i| evaluation.group.rules[**i].is_recording()) {
+            self.with_rule(i, evaluation.is_live, |state| match &result {
+                Ok(()) => state.marker_retries = 0,
+                Err(error) if state.marker_retries < MAX_RETRIES => {
+                    state.marker_retries += 1;
+                    errors.insert(i, error.clone());
+                }
+                Err(_) => {}
+            });
+        }
+        errors
     }
 
     /// Marks the earlier series of `rules` stale, unless a rule has continued them.

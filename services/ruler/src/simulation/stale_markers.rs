@@ -39,6 +39,19 @@ async fn marker_keeps_its_timestamp_after_a_failed_read() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn missed_slots_are_recorded_although_every_read_of_the_previous_series_fails() {
+    for gap_minutes in 0..3 {
+        let (world, missed_ms) = interrupt(gap_minutes).await;
+        world.data.lock().failing_reads = usize::MAX;
+        world.run(3).await;
+        let recorded = &world.data.lock().recorded;
+        for time_ms in (gap_minutes..7).map(|minute| missed_ms + minute * MINUTE) {
+            assert!(matches!(recorded.get(&time_ms), Some(Some(_))), "at {time_ms}: {recorded:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn series_ends_even_if_a_live_evaluation_has_continued_it() {
     let (world, missed_ms) = interrupt(2).await;
     // The first repeated evaluation is slow, so the live evaluation overtakes it.
