@@ -33,6 +33,7 @@ pub(crate) struct TenantMarkers {
     pub(crate) by_hash: HashMap<u64, (DroppedMarker, WaitProgress)>,
     /// The tenant's share of [`crate::HeadConfig::marker_memory`].
     memory: MemoryPool,
+    tenant: TenantId,
 }
 
 /// A stale marker that was acknowledged but not stored.
@@ -74,7 +75,11 @@ pub(crate) struct WaitProgress {
 
 impl TenantMarkers {
     pub(crate) fn new(tenant: &TenantId, pool: &MemoryPool) -> Self {
-        Self { by_hash: HashMap::new(), memory: pool.tenant(tenant.as_str()) }
+        Self {
+            by_hash: HashMap::new(),
+            memory: pool.tenant(tenant.as_str()),
+            tenant: tenant.clone(),
+        }
     }
 
     /// Replaces the marker of the series with `hash`, and begins its wait. If the memory is exhausted,
@@ -98,7 +103,8 @@ impl TenantMarkers {
             }
             Err(error) => {
                 if let Some(suppressed) = DISCARD_LOG.pass(SystemClock.monotonic()) {
-                    tracing::warn!(suppressed, %error, "discarding a waiting stale marker of an HA pair");
+                    let tenant = self.tenant.as_str();
+                    tracing::warn!(tenant, suppressed, %error, "discarding a waiting stale marker of an HA pair");
                 }
             }
         }
