@@ -81,6 +81,13 @@ impl Backlog {
     }
 }
 
+impl Position {
+    /// Returns whether the rule with the given index has missed slots.
+    pub(crate) fn is_behind(&self, index: usize) -> bool {
+        self.backlogs.iter().any(|backlog| backlog.index == index)
+    }
+}
+
 /// The effect of results that were recorded without the samples of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct IncompleteResults {

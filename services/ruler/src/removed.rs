@@ -72,8 +72,8 @@ impl Ruler {
                     group.since_ms = now;
                     continue;
                 }
-                group.has_ended_series =
-                    group.has_ended_series || shared.end_series_of(&key, &saved).await;
+                group.has_ended_series = group.has_ended_series
+                    || shared.end_series_of(&key, &saved, group.since_ms).await;
                 if saved.has_active_alerts() && !group.has_resolved_alerts {
                     if group.since_ms > until_ms {
                         continue;

@@ -14,7 +14,7 @@ use varve_model::{Error, TenantId};
 use xxhash_rust::xxh64::xxh64;
 
 use crate::checkpoint::Backlog;
-use crate::rules::Signature;
+use crate::rules::{Group, Signature};
 
 /// Maximum size of a state object, enough for several hundred thousand alerts.
 const MAX_BYTES: u64 = 256 << 20;
@@ -61,6 +61,22 @@ pub(crate) struct Output {
     pub(crate) metrics: BTreeSet<String>,
     /// The timestamp of the samples.
     pub(crate) time_ms: i64,
+    /// The timing of the group. Release 0.2.0 does not save it.
+    pub(crate) timing: Option<Timing>,
+}
+
+/// The evaluation interval and the query offset of a group.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct Timing {
+    pub(crate) interval_ms: i64,
+    pub(crate) offset_ms: i64,
+}
+
+impl Output {
+    pub(crate) fn new(group: &Group, metrics: BTreeSet<String>, time_ms: i64) -> Self {
+        let timing = Timing { interval_ms: group.interval, offset_ms: group.offset };
+        Self { metrics, time_ms, timing: Some(timing) }
+    }
 }
 
 impl SavedState {

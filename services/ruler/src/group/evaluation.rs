@@ -85,10 +85,9 @@ impl GroupRunner {
             let outcomes = self.query_and_write(evaluation, rules, &mut query_time).await;
             let evaluated;
             (evaluated, rules) = rules.split_at(outcomes.len());
-            let has_result = |(i, at): (&usize, &Outcome)| at.replaced_series.as_ref().map(|_| *i);
-            let with_result: Vec<_> =
-                evaluated.iter().zip(&outcomes).filter_map(has_result).collect();
-            let mut marker_errors = self.end_unknown_series(evaluation, &with_result).await;
+            let is_stored = |(i, at): (&usize, &Outcome)| at.is_stored().then_some(*i);
+            let stored: Vec<_> = evaluated.iter().zip(&outcomes).filter_map(is_stored).collect();
+            let mut marker_errors = self.end_unknown_series(evaluation, &stored).await;
             for (i, mut outcome) in evaluated.iter().zip(outcomes) {
                 if let Some(error) = marker_errors.remove(i) {
                     outcome.error.get_or_insert_with(|| error.into());

@@ -9,6 +9,7 @@ mod notification;
 mod outcome;
 mod output_quota;
 mod persistence;
+mod removed_series;
 mod repeat;
 mod results;
 mod rule_state;

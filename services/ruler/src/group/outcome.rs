@@ -24,6 +24,13 @@ pub(super) struct Outcome {
     pub(super) replaced_series: Option<Arc<LabelSet>>,
 }
 
+impl Outcome {
+    /// Returns whether the query has produced a result whose write need not be repeated.
+    pub(super) fn is_stored(&self) -> bool {
+        self.replaced_series.is_some() && !self.error.as_ref().is_some_and(RuleError::is_retryable)
+    }
+}
+
 /// The reason why a rule is not healthy.
 #[derive(Clone)]
 pub(super) struct RuleError {

@@ -58,6 +58,8 @@ pub(crate) struct RuleState {
     pub(super) written_ms: Option<i64>,
     /// The timestamp of an output that `written` may not cover, until its series are ended.
     pub(super) previous_ms: Option<i64>,
+    /// The slot that the previous owner may have evaluated after its last save, with other series.
+    pub(super) unsaved_slot: Option<i64>,
     /// Number of consecutive evaluations that are repeated because their stale markers have failed.
     pub(super) marker_retries: u8,
     pub(crate) alerts: Alerts,

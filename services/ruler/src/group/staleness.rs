@@ -15,11 +15,11 @@ use varve_service::OutputSample;
 use super::evaluation::Evaluation;
 use super::{GroupRunner, RuleState, Shared};
 use crate::rules::{Group, GroupKey, RuleGraph, Strategy};
-use crate::state::{Output, SavedState};
+use crate::state::Output;
 use crate::storage::{Scope, Storage};
 
 /// Time after the last sample at which a marker no longer matters, because queries look back less.
-const MAX_MARKER_DELAY_MS: i64 = 10 * 60_000;
+pub(super) const MAX_MARKER_DELAY_MS: i64 = 10 * 60_000;
 /// Timeout for finding and marking the series.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of consecutive evaluations that are repeated only because their markers have failed.
@@ -73,7 +73,8 @@ impl GroupRunner {
             let continues = |series: &Labels| {
                 (0..group.rules.len()).any(|i| {
                     let is_pending = |at: &RuleState| {
-                        (at.previous_ms.is_some() || at.will_repeat(slot)) && !rules.contains(&i)
+                        let has_previous = at.previous_ms.is_some_and(|ms| ms < marker_ms);
+                        (has_previous || at.will_repeat(slot)) && !rules.contains(&i)
                     };
                     self.with_rule(i, is_live, |at| {
                         at.written.contains(series)
@@ -85,6 +86,13 @@ impl GroupRunner {
             if self.shared.end_series(&group.key, &previous, marker_ms, continues).await? {
                 rules.iter().for_each(|i| self.with_rule(*i, is_live, |at| at.previous_ms = None));
             }
+        }
+        for i in rules {
+            self.with_rule(*i, is_live, |at| {
+                if at.unsaved_slot == Some(slot) {
+                    at.previous_ms.get_or_insert(marker_ms);
+                }
+            });
         }
         Ok(())
     }
@@ -123,54 +131,46 @@ impl GroupRunner {
         self.shared.end_series(&group.key, &previous, marker_ms, continues).await?;
         Ok(())
     }
-
-    /// Writes markers for the metrics that the group no longer writes.
-    pub(super) async fn end_removed_metrics(&self, group: &Group, slot: i64) {
-        let Some(removed) = self.state.lock().removed_output.clone() else { return };
-        let marker_ms = slot - group.offset;
-        if let Ok(true) = self.shared.end_series(&group.key, &removed, marker_ms, |_| false).await {
-            self.state.lock().removed_output = None;
-        }
-    }
 }
 
-/// Returns the rules outside the group `key` that may write `series`, as groups and rule indexes.
-fn other_writers<'a>(
+/// Returns the rules that may write `series` in the tenant of `key`, as groups and rule indexes.
+fn writers<'a>(
     graph: &'a RuleGraph,
     key: &'a GroupKey,
     series: &'a Labels,
 ) -> impl Iterator<Item = &'a (Arc<Group>, usize)> {
     let writers = graph.writers(&key.tenant, series.metric_name()).iter();
-    writers.filter(move |(group, index)| group.key != *key && group.may_write(*index, series))
+    writers.filter(move |(group, index)| group.may_write(*index, series))
+}
+
+/// Like [`writers`], but without the rules of the group `key`.
+fn other_writers<'a>(
+    graph: &'a RuleGraph,
+    key: &'a GroupKey,
+    series: &'a Labels,
+) -> impl Iterator<Item = &'a (Arc<Group>, usize)> {
+    writers(graph, key, series).filter(move |(group, _)| group.key != *key)
 }
 
 fn output_of(group: &Group, rules: &[usize], time_ms: i64) -> Output {
     let metrics = rules.iter().flat_map(|i| group.rules[*i].metrics()).map(str::to_owned);
-    Output { metrics: metrics.collect(), time_ms }
+    Output::new(group, metrics.collect(), time_ms)
 }
 
 impl Shared {
-    /// Marks the series of a deleted group stale. Returns `false` if that must be repeated.
-    pub(crate) async fn end_series_of(&self, key: &GroupKey, saved: &SavedState) -> bool {
-        let Some(output) = &saved.output else { return true };
-        let marker_ms = output.time_ms + (self.clock.now_ms() - saved.evaluated_ms);
-        self.end_series(key, output, marker_ms, |_| false).await.unwrap_or(false)
-    }
-
     /// Writes markers for the series of `previous`, unless this or another group continues them.
     /// Returns `false` after a timeout, or while another group may yet continue a series.
     ///
     /// # Errors
     /// Returns only retryable errors.
-    async fn end_series(
+    pub(super) async fn end_series(
         &self,
         key: &GroupKey,
         previous: &Output,
         marker_ms: i64,
         continues: impl Fn(&Labels) -> bool,
     ) -> Result<bool, Error> {
-        let age_ms = marker_ms - previous.time_ms;
-        if !(1..=MAX_MARKER_DELAY_MS).contains(&age_ms) {
+        if !(1..=MAX_MARKER_DELAY_MS).contains(&(marker_ms - previous.time_ms)) {
             return Ok(true);
         }
         let end = async {
@@ -178,21 +178,32 @@ impl Shared {
                 self.stored_series(key, &previous.metrics, (previous.time_ms, 1)).await?;
             series.retain(|series| !continues(series));
             let graph = self.graph();
-            let undecided =
-                series.extract_if(|at| self.may_continue(key, at, previous, age_ms)).count();
-            // This group can write a series again after its marker. Another group has other
-            // timestamps, so any later sample of a shared series continues that series.
-            let is_shared = |at: &Labels| other_writers(&graph, key, at).next().is_some();
-            let (shared, own): (LabelSet, LabelSet) = series.into_iter().partition(is_shared);
-            for (series, until_ms) in [(own, marker_ms), (shared, self.clock.now_ms())] {
+            let undecided = series.extract_if(|at| self.may_continue(key, at, previous)).count();
+            // A series that only this group writes can return after its marker. Any later sample
+            // continues the other series, because their writers have other timestamps.
+            let is_own = |at: &Labels| {
+                writers(&graph, key, at).next().is_some()
+                    && other_writers(&graph, key, at).next().is_none()
+            };
+            let (own, others): (LabelSet, LabelSet) = series.into_iter().partition(is_own);
+            let mut markers = BTreeMap::<i64, Vec<OutputSample>>::new();
+            for (series, until_ms) in [(own, marker_ms), (others, self.clock.now_ms())] {
                 if series.is_empty() {
                     continue;
                 }
                 let later = (until_ms, (until_ms - previous.time_ms).max(1));
                 let continued = self.stored_series(key, &previous.metrics, later).await?;
-                let markers =
-                    series.difference(&continued).map(|at| OutputSample::new(at.clone(), None));
-                self.storage.write(&key.tenant, markers, marker_ms).await?;
+                for at in series.difference(&continued) {
+                    // The sample may be from an aligned group. It is then valid until that group's next slot.
+                    let groups = other_writers(&graph, key, at).map(|(group, _)| group);
+                    let aligned = groups.filter(|group| group.has_timestamp(previous.time_ms));
+                    let ends = aligned.map(|group| previous.time_ms + group.interval);
+                    let marker = OutputSample::new(at.clone(), None);
+                    markers.entry(ends.fold(marker_ms, i64::max)).or_default().push(marker);
+                }
+            }
+            for (time_ms, markers) in markers {
+                self.storage.write(&key.tenant, markers, time_ms).await?;
             }
             Ok::<_, Error>(undecided == 0)
         };
@@ -204,21 +215,17 @@ impl Shared {
     }
 
     /// Returns whether a rule of another group may write the series, and has not been evaluated since
-    /// `previous`, which is `age_ms` old. A rule that is on time gets two default intervals. There is
+    /// `previous`. A rule that is on time gets two default intervals. There is
     /// no limit if the rule is new, or if the last sample may be its own.
-    fn may_continue(
-        &self,
-        key: &GroupKey,
-        series: &Labels,
-        previous: &Output,
-        age_ms: i64,
-    ) -> bool {
+    fn may_continue(&self, key: &GroupKey, series: &Labels, previous: &Output) -> bool {
         let (graph, default_interval) = (self.graph(), self.config.evaluation_interval.as_ms());
         other_writers(&graph, key, series).any(|(group, index)| {
             let position = self.checkpoints.latest(&group.key.id()).unwrap_or_default();
-            let output = position.output.filter(|at| at.metrics.contains(series.metric_name()));
-            let Some(Output { time_ms, .. }) = output else { return true };
-            let is_behind = position.backlogs.iter().any(|at| at.index == *index);
+            let output =
+                position.output.as_ref().filter(|at| at.metrics.contains(series.metric_name()));
+            let Some(&Output { time_ms, .. }) = output else { return true };
+            let is_behind = position.is_behind(*index);
+            let age_ms = self.clock.now_ms() - group.offset - previous.time_ms;
             match group.has_timestamp(previous.time_ms) {
                 true => is_behind || time_ms <= previous.time_ms,
                 false => !is_behind && time_ms <= previous.time_ms && age_ms < 2 * default_interval,

@@ -75,6 +75,12 @@ impl GroupState {
             }
         }
         state.follow_definition(output);
+        for rule in &mut state.rules {
+            rule.unsaved_slot = Some(rule.next_ms).filter(|slot| *slot <= now);
+            if let Some(repeat) = &mut rule.repeat {
+                repeat.state.unsaved_slot = Some(repeat.slots.start);
+            }
+        }
         state
     }
 
@@ -125,7 +131,7 @@ impl GroupState {
             metrics.extend(removed.metrics.iter().cloned());
             time_ms = Some(removed.time_ms);
         }
-        Some(Output { metrics, time_ms: time_ms? })
+        Some(Output::new(&self.group, metrics, time_ms?))
     }
 
     /// Marks the rules that have missed a slot because no ruler has evaluated the group.

@@ -12,7 +12,7 @@ const GROUP: &str = "{name: g, rules: [{record: copy, expr: broken}]}";
 
 /// Kills the only ruler for five minutes. The input has no samples for `gap_minutes`, from the first
 /// missed slot on. Returns the timestamp of that slot.
-async fn interrupt(gap_minutes: i64) -> (World, i64) {
+pub(super) async fn interrupt(gap_minutes: i64) -> (World, i64) {
     let mut world = World::new(1, groups(GROUP));
     world.run(3).await;
     world.kill(1);
@@ -71,6 +71,7 @@ async fn series_ends_in_a_slot_that_release_0_2_has_not_caught_up() {
         output: Some(Output {
             metrics: group.outputs.clone(),
             time_ms: evaluated_ms - group.offset,
+            timing: None,
         }),
         ..SavedState::default()
     };

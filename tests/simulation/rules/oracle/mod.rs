@@ -148,7 +148,7 @@ pub(super) fn check(scenario: &Scenario, history: &History) -> Report {
             None => records::check(&output, &mut report),
         }
     }
-    records::check_stale_markers(scenario, history, &mut report);
+    records::check_stale_markers(history, &mut report);
     records::check_deletions(scenario, history, &mut report);
     sender_alerts::check(scenario, history, &mut report);
     report

@@ -2,7 +2,7 @@
 
 use super::conditions::{Evaluator, Truth};
 use super::delays::{self, Delays};
-use super::{Output, QUERY_OFFSET, Report};
+use super::{Output, Report};
 use crate::rules::rule_shapes::CHURN;
 use crate::rules::scenario::{FaultKind, NEVER, Scenario, Span, overlap};
 use crate::rules::schedule::History;
@@ -52,12 +52,8 @@ pub(super) fn check(output: &Output<'_>, report: &mut Report) {
 }
 
 /// Checks that each result ends the series that it does not continue.
-pub(super) fn check_stale_markers(scenario: &Scenario, history: &History, report: &mut Report) {
-    // A rename deletes the old group, whose series end only after the new group's first result.
-    let renamed_at = scenario.edits.iter().max().filter(|_| scenario.edits.len() > 1);
-    let is_renaming =
-        |slot| renamed_at.is_some_and(|at| (at - QUERY_OFFSET..at + 150).contains(slot));
-    let unended = history.unended.iter().find(|slot| !is_renaming(*slot));
+pub(super) fn check_stale_markers(history: &History, report: &mut Report) {
+    let unended = history.unended.first();
     let why = || format!("an older series remains after the result for {unended:?}");
     report.check("recorded_series_end", CHURN, unended.is_none(), why);
 }
