@@ -1,5 +1,6 @@
 //! The in-memory state of one rule, including its position in the schedule.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,8 +59,9 @@ pub(crate) struct RuleState {
     pub(super) written_ms: Option<i64>,
     /// The timestamp of an output that `written` may not cover, until its series are ended.
     pub(super) previous_ms: Option<i64>,
-    /// The slot that the previous owner may have evaluated after its last save, with other series.
-    pub(super) unsaved_slot: Option<i64>,
+    /// The timestamps of coming evaluations at which an earlier evaluation may have left other series.
+    /// That was a live evaluation before a further gap, or an unsaved one of the previous owner.
+    pub(super) rewritten_ms: BTreeSet<i64>,
     /// Number of consecutive evaluations that are repeated because their stale markers have failed.
     pub(super) marker_retries: u8,
     pub(crate) alerts: Alerts,

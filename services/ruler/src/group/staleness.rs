@@ -89,7 +89,8 @@ impl GroupRunner {
         }
         for i in rules {
             self.with_rule(*i, is_live, |at| {
-                if at.unsaved_slot == Some(slot) {
+                at.rewritten_ms.retain(|ms| *ms >= marker_ms);
+                if at.rewritten_ms.contains(&marker_ms) {
                     at.previous_ms.get_or_insert(marker_ms);
                 }
             });

@@ -76,9 +76,11 @@ impl GroupState {
         }
         state.follow_definition(output);
         for rule in &mut state.rules {
-            rule.unsaved_slot = Some(rule.next_ms).filter(|slot| *slot <= now);
+            if rule.next_ms <= now {
+                rule.rewritten_ms.insert(rule.next_ms - group.offset);
+            }
             if let Some(repeat) = &mut rule.repeat {
-                repeat.state.unsaved_slot = Some(repeat.slots.start);
+                repeat.state.rewritten_ms.insert(repeat.slots.start - group.offset);
             }
         }
         state
