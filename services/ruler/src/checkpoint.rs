@@ -82,9 +82,9 @@ impl Backlog {
 }
 
 impl Position {
-    /// Returns whether the rule with the given index has missed slots.
-    pub(crate) fn is_behind(&self, index: usize) -> bool {
-        self.backlogs.iter().any(|backlog| backlog.index == index)
+    /// Returns the missed slots of the rule with the given index, if the rule is behind.
+    pub(crate) fn backlog(&self, index: usize) -> Option<&Backlog> {
+        self.backlogs.iter().find(|backlog| backlog.index == index)
     }
 }
 

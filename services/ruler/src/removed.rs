@@ -17,6 +17,9 @@ use crate::state;
 /// Minimum time between the removal of a rule and the resolution of its alerts. It lets all rulers
 /// notice if the rule has only moved.
 const MIN_REMOVAL_DELAY_MS: i64 = 10_000;
+/// Time after which a round leaves the series of further groups to the next round. A round delays the
+/// loading of rules.
+const MAX_MARKER_TIME_MS: i64 = 10_000;
 
 /// The deleted groups that this node is ending, by ID.
 pub(crate) type DeletedGroups = BTreeMap<String, DeletedGroup>;
@@ -72,8 +75,9 @@ impl Ruler {
                     group.since_ms = now;
                     continue;
                 }
+                let has_time = shared.clock.now_ms() - now < MAX_MARKER_TIME_MS;
                 group.has_ended_series = group.has_ended_series
-                    || shared.end_series_of(&key, &saved, group.since_ms).await;
+                    || (has_time && shared.end_series_of(&key, &saved, group.since_ms).await);
                 if saved.has_active_alerts() && !group.has_resolved_alerts {
                     if group.since_ms > until_ms {
                         continue;

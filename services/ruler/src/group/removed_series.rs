@@ -15,7 +15,8 @@ impl GroupRunner {
     pub(super) async fn end_removed_metrics(&self, group: &Group, slot: i64) {
         let Some(removed) = self.state.lock().removed_output.clone() else { return };
         let now_ms = slot - group.offset;
-        let marker_ms = now_ms.min(removed.time_ms + group.interval);
+        let interval_ms = removed.timing.map_or(group.interval, |timing| timing.interval_ms);
+        let marker_ms = now_ms.min(removed.time_ms + interval_ms);
         let end = self.shared.end_series(&group.key, &removed, marker_ms, |_| false);
         if now_ms - removed.time_ms > MAX_MARKER_DELAY_MS || end.await.unwrap_or(false) {
             self.state.lock().removed_output = None;
@@ -64,7 +65,10 @@ impl Shared {
     fn is_writer_behind(&self, key: &GroupKey, metric: &str) -> bool {
         self.graph().writers(&key.tenant, metric).iter().any(|(group, index)| {
             group.key.each.as_ref().zip(key.each.as_ref()).is_none_or(|(theirs, own)| theirs == own)
-                && self.checkpoints.latest(&group.key.id()).is_some_and(|at| at.is_behind(*index))
+                && self
+                    .checkpoints
+                    .latest(&group.key.id())
+                    .is_some_and(|at| at.backlog(*index).is_some())
         })
     }
 }

@@ -106,10 +106,7 @@ impl RuleState {
     /// Adds slots to repeat. The repetition starts from the current state, unless one is in progress.
     pub(super) fn add_repeats(&mut self, slots: Range<i64>) {
         match &mut self.repeat {
-            Some(repeat) => {
-                (repeat.slots.end, repeat.has_failed) = (slots.end, false);
-                repeat.state.rewritten_ms.extend(self.written_ms);
-            }
+            Some(repeat) => (repeat.slots.end, repeat.has_failed) = (slots.end, false),
             None => {
                 let state = Self { delay: None, gap: None, ..self.clone() };
                 self.repeat = Some(Box::new(Repeat { slots, state, has_failed: false }));

@@ -93,6 +93,9 @@ impl RuleState {
     /// `slot` are repeated.
     pub(super) fn record_decision(&mut self, slot: Option<i64>, wait: Option<Wait>) {
         if let Some(slot) = slot.filter(|slot| *slot > self.next_ms) {
+            if let Some(repeat) = &mut self.repeat {
+                repeat.state.rewritten_ms.extend(self.written_ms);
+            }
             self.add_repeats(self.next_ms..slot);
             self.gap.get_or_insert(Gap::Open);
             self.next_ms = slot;

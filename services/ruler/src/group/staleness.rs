@@ -72,9 +72,10 @@ impl GroupRunner {
             // A rule that has not been evaluated yet ends its series later.
             let continues = |series: &Labels| {
                 (0..group.rules.len()).any(|i| {
+                    let will_repeat = self.state.lock().rules[i].will_repeat(slot);
                     let is_pending = |at: &RuleState| {
                         let has_previous = at.previous_ms.is_some_and(|ms| ms < marker_ms);
-                        (has_previous || at.will_repeat(slot)) && !rules.contains(&i)
+                        (has_previous || will_repeat) && !rules.contains(&i)
                     };
                     self.with_rule(i, is_live, |at| {
                         at.written.contains(series)
@@ -179,7 +180,9 @@ impl Shared {
                 self.stored_series(key, &previous.metrics, (previous.time_ms, 1)).await?;
             series.retain(|series| !continues(series));
             let graph = self.graph();
-            let undecided = series.extract_if(|at| self.may_continue(key, at, previous)).count();
+            let undecided = series
+                .extract_if(|at| self.may_continue(key, at, previous.time_ms, marker_ms))
+                .count();
             // A series that only this group writes can return after its marker. Any later sample
             // continues the other series, because their writers have other timestamps.
             let is_own = |at: &Labels| {
@@ -216,20 +219,25 @@ impl Shared {
     }
 
     /// Returns whether a rule of another group may write the series, and has not been evaluated since
-    /// `previous`. A rule that is on time gets two default intervals. There is
-    /// no limit if the rule is new, or if the last sample may be its own.
-    fn may_continue(&self, key: &GroupKey, series: &Labels, previous: &Output) -> bool {
+    /// the last sample at `last_ms`. A rule that is on time gets two default intervals. There is no
+    /// limit if the rule is new or interrupted, or if the last sample may be its own.
+    fn may_continue(&self, key: &GroupKey, series: &Labels, last_ms: i64, marker_ms: i64) -> bool {
         let (graph, default_interval) = (self.graph(), self.config.evaluation_interval.as_ms());
+        // If this group's rule has moved, the other group has evaluated it only after the removal.
+        let is_removed = writers(&graph, key, series).all(|(group, _)| group.key != *key);
+        let removed_ms = if is_removed { marker_ms } else { last_ms };
         other_writers(&graph, key, series).any(|(group, index)| {
             let position = self.checkpoints.latest(&group.key.id()).unwrap_or_default();
             let output =
                 position.output.as_ref().filter(|at| at.metrics.contains(series.metric_name()));
-            let Some(&Output { time_ms, .. }) = output else { return true };
-            let is_behind = position.is_behind(*index);
-            let age_ms = self.clock.now_ms() - group.offset - previous.time_ms;
-            match group.has_timestamp(previous.time_ms) {
-                true => is_behind || time_ms <= previous.time_ms,
-                false => !is_behind && time_ms <= previous.time_ms && age_ms < 2 * default_interval,
+            let Some(output) = output else { return true };
+            // During a pass, only some rules have written the output.
+            let written_ms = output.time_ms.min(position.evaluated_ms - group.offset);
+            let has_time = self.clock.now_ms() - group.offset - last_ms < 2 * default_interval;
+            match (group.has_timestamp(last_ms), position.backlog(*index)) {
+                (true, backlog) => backlog.is_some() || written_ms <= last_ms,
+                (false, Some(backlog)) => backlog.next_ms.is_some() && !backlog.is_following,
+                (false, None) => written_ms <= removed_ms && has_time,
             }
         })
     }
