@@ -37,7 +37,9 @@ impl Shared {
         deleted_ms: i64,
     ) -> bool {
         let Some(last) = &saved.output else { return true };
-        if self.clock.now_ms() - deleted_ms > self.max_wait + MAX_MARKER_DELAY_MS {
+        // A successor can record the slots next to a marker until they leave the catch-up window.
+        let max_age_ms = self.catch_up_window + MAX_MARKER_DELAY_MS;
+        if self.clock.now_ms() - deleted_ms > max_age_ms {
             return true;
         }
         let timing = last.timing.unwrap_or(Timing {
@@ -46,7 +48,7 @@ impl Shared {
         });
         let end_ms = deleted_ms - timing.offset_ms;
         let outputs = unended_outputs(saved, last, timing, end_ms);
-        let oldest_ms = end_ms - self.catch_up_window.max(MAX_MARKER_DELAY_MS);
+        let oldest_ms = end_ms - max_age_ms;
         for (time_ms, metrics) in outputs.into_iter().rev().take_while(|at| at.0 >= oldest_ms) {
             // A rule that was behind is still behind after a move.
             if time_ms < last.time_ms && metrics.iter().any(|at| self.is_writer_behind(key, at)) {
