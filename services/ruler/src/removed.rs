@@ -12,7 +12,7 @@ use crate::Ruler;
 use crate::discovery::Groups;
 use crate::for_each::CLUSTER_LABEL;
 use crate::rules::{GroupKey, Sources};
-use crate::state;
+use crate::state::{self, SavedState};
 
 /// Minimum time between the removal of a rule and the resolution of its alerts. It lets all rulers
 /// notice if the rule has only moved.
@@ -32,6 +32,17 @@ pub(crate) struct DeletedGroup {
     has_resolved_alerts: bool,
     /// The tenants that the group has read, if its definition is known.
     sources: Option<Sources>,
+}
+
+impl DeletedGroup {
+    /// Returns the time of the deletion. If this node has not seen the group, that is the time at which
+    /// the group has stopped and saved its state, unless the group was evaluated after `saved_ms`.
+    fn deleted_ms(&self, saved: &SavedState, saved_ms: i64) -> i64 {
+        match self.sources.is_none() && saved_ms > saved.evaluated_ms {
+            true => saved_ms.min(self.since_ms),
+            false => self.since_ms,
+        }
+    }
 }
 
 impl Ruler {
@@ -75,9 +86,10 @@ impl Ruler {
                     group.since_ms = now;
                     continue;
                 }
+                let deleted_ms = group.deleted_ms(&saved, shared.store.version(&state::name(id)));
                 let has_time = shared.clock.now_ms() - now < MAX_MARKER_TIME_MS;
                 group.has_ended_series = group.has_ended_series
-                    || (has_time && shared.end_series_of(&key, &saved, group.since_ms).await);
+                    || (has_time && shared.end_series_of(&key, &saved, deleted_ms).await);
                 if saved.has_active_alerts() && !group.has_resolved_alerts {
                     if group.since_ms > until_ms {
                         continue;

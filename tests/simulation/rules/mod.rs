@@ -39,8 +39,8 @@ use crate::require_determinism;
 const MIN_CASES_FOR_ALL_CHECKS: u64 = 300;
 /// Seeds that have found faults in rare combinations. Every run from seed 0 includes them.
 const REGRESSION_SEEDS: &[u64] = &[
-    650, 1354, 1538, 1729, 1882, 2239, 2307, 2444, 2760, 3159, 3385, 3875, 5490, 6219, 6959, 6976,
-    7061, 7319, 7757, 7977, 8181, 9339, 9965,
+    650, 1354, 1538, 1729, 1882, 2239, 2307, 2444, 2760, 3159, 3385, 3875, 4025, 5490, 6219, 6959,
+    6976, 7061, 7319, 7757, 7977, 8181, 9339, 9965,
 ];
 /// The pseudo-check for a schedule that panics or ends without a report.
 const COMPLETES: &str = "completes";
