@@ -26,6 +26,7 @@ mod request_memory;
 pub mod rollup;
 mod sample;
 mod series_filter;
+pub mod shell;
 mod sum;
 mod tenant;
 mod time;
