@@ -584,6 +584,7 @@ paths:
       description: >-
         `gaps` has the start and end of each gap, and is complete up to `checkedMs`. Times are in
         milliseconds since the epoch. `checkedMs` is 0 if the sender has not been checked.
+        `tenant` is the tenant of the request.
       parameters:
         - $ref: '#/components/parameters/cluster'
         - $ref: '#/components/parameters/prometheus'

@@ -70,6 +70,14 @@ impl Fixture {
         result.text
     }
 
+    /// Returns the reasons for which a dry run is refused, or an empty string if it succeeds.
+    pub(crate) fn refusals(&self, source: &Path, extra_args: &[&str]) -> String {
+        let result = self.run("import", source, &[extra_args, &["--dry-run"]].concat(), "");
+        let reasons = result.text.split_once("refusing to import:").map(|(_, text)| text);
+        assert_eq!(result.ok, reasons.is_none(), "{}", result.text);
+        reasons.unwrap_or_default().to_owned()
+    }
+
     /// Returns the blocks in a tenant's catalog.
     pub(crate) fn listed(&self, tenant: &str) -> Vec<BlockEntry> {
         let url = self.bucket().to_string_lossy().into_owned();

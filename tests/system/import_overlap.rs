@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ulid::Ulid;
 use varve_model::{
@@ -13,6 +14,7 @@ use varve_model::{
 };
 use varve_runtime::{Clock, SystemClock, random_bytes};
 use varve_tests::http::{get, post};
+use varve_tests::process::wait_for;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::{NO_RETENTION_DELAY, Varve};
 use varve_tsdb::block::{BlockMeta, BlockWriter, ThanosMeta};
@@ -135,6 +137,26 @@ impl Fixture {
             .expect("import")
     }
 
+    /// Returns the reasons for which an import is refused, after checking that it has written nothing.
+    #[track_caller]
+    fn refused(&self, flags: &[&str]) -> String {
+        let before = self.objects();
+        let result =
+            self.tools(&[&["import", &*self.source.to_string_lossy()][..], flags].concat());
+        let error = result.expect_err("the plan is refused");
+        assert!(error.contains("refusing to import") && self.objects() == before, "{error}");
+        error
+    }
+
+    /// Returns whether a dry run fails, which it may do only for `reason`.
+    #[track_caller]
+    fn is_refused(&self, flags: &[&str], reason: &str) -> bool {
+        let source = self.source.to_string_lossy();
+        let command = ["import", &*source, "--dry-run"];
+        let result = self.tools(&[&command[..], flags].concat());
+        result.inspect_err(|error| assert!(error.contains(reason), "{error}")).is_err()
+    }
+
     /// Undoes the import that printed `output`.
     fn undo(&self, output: &str, flags: &[&str]) -> Result<String, String> {
         let id = output.lines().find_map(|line| line.strip_prefix("import ID: "));
@@ -187,10 +209,7 @@ fn import_fills_only_gaps_in_shipped_and_unshipped_samples() {
         }
         b.write_block(&fixture.source, 0..60);
         let output = fixture.import(&[]);
-        assert!(
-            output.contains("\n80 samples imported") && !output.contains("warning"),
-            "{output}"
-        );
+        assert!(output.contains("\n80 samples imported"), "{output}");
         fixture.assert_scrapes(60, now);
     }
 }
@@ -233,71 +252,118 @@ fn replicas_that_are_half_an_interval_apart_add_no_sample_at_midnight() {
 }
 
 #[test]
-fn dry_run_reports_destination_and_label_mistakes_without_writing() {
+fn label_mistakes_are_refused_and_a_dry_run_writes_nothing() {
     let (fixture, now) = (Fixture::new(), SystemClock.now_ms());
     let start = now - 1000 * INTERVAL;
     // The live samples are only in the ingester, and do not overlap the history.
     Scraper { start, external_labels: &[("cluster", "eu-1")] }.write(&fixture.varve, 999..1000);
     Scraper { start, external_labels: &[] }.write_block(&fixture.source, 0..100);
     let before = fixture.objects();
-    let output = fixture.import(&["--dry-run", "--replica-label", "replcia"]);
+    let error = fixture.refused(&["--replica-label", "replcia"]);
+    for expected in ["use --external-label cluster=eu-1.", "--replica-label replcia matches no"] {
+        assert!(error.contains(expected), "expected {expected} in {error}");
+    }
+    fixture.refused(&["--external-label=cluster=EU1", "--allow-merged-sources"]);
+    let output = fixture.import(&["--dry-run", "--allow-separate-series"]);
     for expected in [
         "destination: tenant anonymous in bucket ",
         &*fixture.bucket.to_string_lossy(),
-        "use --external-label cluster=eu-1\n",
-        "warning: --replica-label replcia matches no",
         "200 samples would be imported",
     ] {
         assert!(output.contains(expected), "expected {expected} in {output}");
     }
     assert_eq!(fixture.objects(), before);
 
-    let output = fixture.import(&["--external-label", "cluster=eu-1"]);
-    assert!(!output.contains("warning"), "{output}");
+    // The chart's example has this replica label for every source.
+    fixture.import(&["--external-label", "cluster=eu-1", "--replica-label=replica"]);
     fixture.assert_scrapes(101, now);
 }
 
 #[test]
-fn external_label_that_is_added_or_omitted_after_a_trial_is_reported() {
+fn other_value_of_an_external_label_is_refused_only_for_the_samples_of_the_live_server() {
+    let fixture = Fixture::new();
+    let live = Scraper { start: MIDNIGHT + 1_000, external_labels: &[("cluster", "eu")] };
+    live.write(&fixture.varve, 50..100);
+    let other = Scraper { start: live.start + 7_000, external_labels: &[("cluster", "us")] };
+    other.write_block(&fixture.source, 0..100);
+    Scraper { external_labels: &[("cluster", "prod")], ..live }
+        .write_block(&fixture.source, 0..100);
+    for _ in 0..2 {
+        assert!(fixture.refused(&[]).contains("use --external-label cluster=eu."));
+        assert!(!fixture.is_refused(&["--select={cluster='us'}"], ""));
+        fixture.varve.ship();
+    }
+}
+
+#[test]
+fn stream_of_the_source_does_not_count_as_another_stream_with_fewer_labels() {
+    let fixture = Fixture::new();
+    let new =
+        Scraper { start: MIDNIGHT + 1_000, external_labels: &[("cluster", "a"), ("zone", "z")] };
+    Scraper { external_labels: &[("cluster", "a")], ..new }.write_block(&fixture.source, 0..50);
+    new.write_block(&fixture.source, 40..100);
+    new.write(&fixture.varve, 90..100);
+    fixture.import(&["--select={zone='z'}"]);
+    fixture.import(&[]);
+}
+
+#[test]
+fn unreachable_ingester_refuses_only_the_period_that_it_may_not_have_shipped() {
+    let (mut fixture, now) = (Fixture::new(), SystemClock.now_ms());
+    let scraper = Scraper { start: now - 600 * INTERVAL, external_labels: &[] };
+    scraper.write(&fixture.varve, 580..590);
+    scraper.write_block(&fixture.source, 0..590);
+    let records = fixture.bucket.join("__varve/cluster");
+    wait_for("the ingester records its unshipped samples", Duration::from_secs(30), || {
+        let mut names = std::fs::read_dir(&records).ok()?.flatten().map(|entry| entry.file_name());
+        names.find(|name| name.to_string_lossy().starts_with("unshipped-"))
+    });
+    fixture.varve.kill();
+    let error = fixture.refused(&[]);
+    let end = error.split("--end ").nth(1).and_then(|text| text.split('.').next());
+    fixture.import(&["--end", end.expect(&error)]);
+    fixture.import(&["--allow-unshipped-duplicates"]);
+}
+
+#[test]
+fn external_label_that_is_added_or_omitted_after_a_trial_is_refused() {
     let fixture = Fixture::new();
     let scraper = Scraper { start: MIDNIGHT + 1_000, external_labels: &[] };
     scraper.write_block(&fixture.source, 0..100);
     let trial = fixture.import(&["--external-label=cluster=a"]);
     scraper.write_block(&fixture.source, 2000..2100);
-    let warns = |flags: &[&str]| {
-        fixture.import(&[flags, &["--dry-run"]].concat()).contains("an earlier import has series")
-    };
-    assert!(warns(&[]) && warns(&["--external-label=region=a"]));
-    assert!(warns(&["--external-label=cluster=a", "--external-label=zone=z"]));
-    assert!(!warns(&["--external-label=cluster=a"]));
+    let refuses = |flags: &[&str]| fixture.is_refused(flags, "an earlier import has series");
+    assert!(refuses(&[]) && refuses(&["--external-label=region=a"]));
+    assert!(refuses(&["--external-label=cluster=a", "--external-label=zone=z"]));
+    assert!(!refuses(&["--external-label=cluster=a"]));
     fixture.undo(&trial, &[]).expect("undo");
-    assert!(!warns(&[]));
+    assert!(!refuses(&[]));
 }
 
 #[test]
-fn changed_external_label_is_reported_only_for_the_same_blocks() {
+fn changed_external_label_is_refused_only_for_the_same_blocks() {
     let fixture = Fixture::new();
     let scraper = Scraper { start: MIDNIGHT + 1_000, external_labels: &[] };
     scraper.write_block(&fixture.source, 0..100);
     fixture.import(&["--external-label=cluster=a"]);
-    let warns = |flag: &str| {
-        let flags = ["--external-label=cluster=b", flag, "--dry-run"];
-        fixture.import(&flags).contains("an earlier import has series")
+    let refuses = |flag: &str| {
+        let flags = ["--external-label=cluster=b", flag];
+        fixture.is_refused(&flags, "an earlier import has series")
     };
     let end = format!("--end={}", (MIDNIGHT + 50 * INTERVAL) / 1000);
     let flags = ["--jobs=1", "--external-label=zone=z", "--reimport", &end];
-    assert_eq!(flags.map(warns), [true; 4]);
+    assert_eq!(flags.map(refuses), [true; 4]);
     fixture.varve.compact(&[("force", "true")]);
-    assert_eq!(flags.map(warns), [true; 4]);
+    assert_eq!(flags.map(refuses), [true; 4]);
 
     // Another server has the same series and samples in its own block.
     std::fs::remove_dir_all(&fixture.source).expect("remove the source");
     scraper.write_block(&fixture.source, 0..100);
-    assert_eq!(flags.map(warns), [false; 4]);
+    assert_eq!(flags.map(refuses), [false; 4]);
 }
 
 #[test]
-fn changed_external_label_is_not_reported_after_the_deletion_of_its_series() {
+fn changed_external_label_is_not_refused_after_the_deletion_of_its_series() {
     let fixture = Fixture::new();
     let scraper = Scraper { start: MIDNIGHT + 1_000, external_labels: &[] };
     Scraper { external_labels: &[("cluster", "other")], ..scraper }
@@ -309,8 +375,7 @@ fn changed_external_label_is_not_reported_after_the_deletion_of_its_series() {
     fixture.varve.compact(&[("force", "true")]);
     let url = fixture.varve.url("/api/v1/admin/tsdb/delete_series");
     assert_eq!(post(&url, &[("match[]", "{cluster='wrong'}")]).status, 204);
-    let output = fixture.import(&flags("--external-label=cluster=right"));
-    assert!(!output.contains("warning"), "{output}");
+    fixture.import(&flags("--external-label=cluster=right"));
 }
 
 #[test]
@@ -325,11 +390,11 @@ fn label_checks_cover_every_stream_of_earlier_imports_and_merged_blocks() {
         Scraper { start: MIDNIGHT + 1_000, external_labels }.write_block(&fixture.source, 0..10);
     }
     let trial = fixture.import(&["--select={cluster!='c'}"]);
-    assert!(!fixture.import(&[]).contains("an earlier import"));
+    fixture.import(&[]);
     let planned = fixture.undo(&trial, &["--dry-run"]).expect("plan the undo");
     assert!(planned.contains("later imports have skipped"), "{planned}");
     for _ in 0..2 {
-        let output = fixture.import(&["--external-label=zone=z", "--dry-run"]);
+        let output = fixture.refused(&["--external-label=zone=z"]);
         assert_eq!(output.matches("an earlier import has series").count(), 4, "{output}");
         let merge = ["import", &*fixture.source.to_string_lossy(), "--replica-label=replica"];
         let error = fixture.tools(&merge).expect_err("the trial has kept the label");
@@ -339,15 +404,14 @@ fn label_checks_cover_every_stream_of_earlier_imports_and_merged_blocks() {
 }
 
 #[test]
-fn another_source_with_the_same_labels_and_period_is_reported() {
+fn another_source_with_the_same_labels_and_period_is_refused() {
     let fixture = Fixture::new();
     let write = |day: i64, external_labels: &[(&str, &str)]| {
-        let start = MIDNIGHT + day * DAY + 1_000;
+        // Each server scrapes at its own times.
+        let start = MIDNIGHT + day * DAY + 1_000 + external_labels.len() as i64;
         Scraper { start, external_labels }.write_block(&fixture.source, 0..10);
     };
-    let warns = |flags: &[&str]| {
-        fixture.import(&[flags, &["--dry-run"]].concat()).contains("from another source")
-    };
+    let refuses = |flags: &[&str]| fixture.is_refused(flags, "from another source");
     write(0, &[("site", "a"), ("prometheus_replica", "0")]);
     write(0, &[("site", "a"), ("prometheus_replica", "1")]);
     write(0, &[("site", "b")]);
@@ -357,21 +421,33 @@ fn another_source_with_the_same_labels_and_period_is_reported() {
     for (selector, is_merged) in
         [("prometheus_replica='1'", false), ("site='b'", true), ("site='c'", false)]
     {
-        assert_eq!(warns(&[&format!("--select={{{selector}}}"), merge]), is_merged, "{selector}");
+        assert_eq!(refuses(&[&format!("--select={{{selector}}}"), merge]), is_merged, "{selector}");
     }
-    assert!(!warns(&["--select={site='b'}"]));
+    assert!(!refuses(&["--select={site='b'}"]));
 
     // The data directory of another server, or the directory of another tenant, has no labels.
     std::fs::remove_dir_all(&fixture.source).expect("remove the source");
     write(0, &[]);
     fixture.varve.compact(&[("force", "true")]);
-    assert!(warns(&[]) && !warns(&["--external-label=site=d"]) && !warns(&["--tenant=other"]));
+    assert!(
+        refuses(&[]) && !refuses(&["--external-label=site=d"]) && !refuses(&["--tenant=other"])
+    );
+    assert!(!refuses(&["--allow-merged-sources"]));
+    // The replica label shows whether the source is the other server of the pair.
+    assert!(refuses(&["--external-label=prometheus_replica=0"]));
+    assert!(!refuses(&["--external-label=prometheus_replica=1"]));
+    // The same server has the same samples, also in other blocks.
+    std::fs::remove_dir_all(&fixture.source).expect("remove the source");
+    write(0, &[("site", "a"), ("prometheus_replica", "0")]);
+    assert!(!refuses(&[merge]));
+    std::fs::remove_dir_all(&fixture.source).expect("remove the source");
+    write(0, &[]);
     fixture.undo(&first, &[]).expect("undo");
-    assert!(!warns(&[]));
+    assert!(!refuses(&[]));
 }
 
 #[test]
-fn second_replica_reports_the_expired_windows_that_it_cannot_complete() {
+fn second_replica_is_refused_for_the_expired_windows_that_it_cannot_complete() {
     import_replicas_after_expiry(10_000, 300);
 }
 
@@ -395,24 +471,26 @@ fn import_replicas_after_expiry(offset: i64, samples: u32) {
     }
     let first = fixture.import(&["--select={prometheus_replica='a'}"]);
     let second = ["--select={prometheus_replica='b'}", "--dry-run"];
-    assert!(!fixture.import(&second).contains("warning"));
+    fixture.import(&second);
     fixture.varve.compact(&[("force", "true")]);
-    let outputs = [&second[..], &second[..1]].map(|flags| fixture.import(flags));
-    for output in &outputs {
-        let parts = ["warning: 4 partly filled", "in one command", "0 skipped; incomplete"];
-        assert!(parts.iter().all(|part| output.contains(part)), "{output}");
-    }
+    let error = fixture.refused(&second[..1]);
+    assert!(error.contains("in 4 partly filled") && error.contains("in one command"), "{error}");
+    let output = fixture.import(&[second[0], "--allow-partial-windows"]);
+    assert!(output.contains("0 skipped; incomplete"), "{output}");
     fixture.varve.compact(&[("force", "true")]);
+    let out = fixture.dir.path().join("out");
+    let error =
+        fixture.tools(&["export", &out.to_string_lossy()]).expect_err("only rollups remain");
+    assert!(error.contains("only rollups") && error.contains("--raw-only"), "{error}");
 
-    // Follow the advice of the warning.
-    let id = outputs[1].lines().find_map(|line| line.strip_prefix("import ID: "));
+    // Follow the advice of the refusal.
+    let id = output.lines().find_map(|line| line.strip_prefix("import ID: "));
     fixture.undo(&first, &[id.expect("the import prints its ID")]).expect("undo");
     let output = fixture.import(&[]);
-    assert!(!output.contains("warning") && !output.contains("incomplete"), "{output}");
+    assert!(!output.contains("incomplete"), "{output}");
     fixture.varve.compact(&[("force", "true")]);
     fixture.assert_scrapes(samples, MIDNIGHT + DAY);
-    let output = fixture.import(&second);
-    assert!(!output.contains("warning"), "{output}");
+    fixture.import(&second);
 }
 
 #[test]

@@ -1,11 +1,14 @@
 //! Tests an import by remote read from a server that requires TLS, a password and a tenant header.
 
 use std::path::Path;
+use std::time::Duration;
 
+use serde_json::json;
 use varve_runtime::{Clock, SystemClock};
 use varve_testkit::blocks::sample_blocks;
 use varve_tests::certificates::Authority;
 use varve_tests::http;
+use varve_tests::process::wait_for;
 use varve_tests::prometheus::Prometheus;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::Varve;
@@ -24,12 +27,12 @@ fn killed_import_from_a_protected_server_resumes() {
     let dir = old.dir.path();
     let authority = Authority::new(dir, "ca");
     authority.issue(dir, "server", &["127.0.0.1"], 2100);
-    let web = serde_json::json!({
+    let web = json!({
         "tls_server_config": {"cert_file": "server.pem", "key_file": "server.key"},
         "basic_auth_users": {"ann": bcrypt::hash("sesame", 4).expect("hash")},
     });
     std::fs::write(dir.join("web.yml"), web.to_string()).expect("write the web configuration");
-    let config = serde_json::json!({
+    let config = json!({
         "server": {"web_config_file": dir.join("web.yml")},
         "auth": {"inline": {"users": [{"name": "ann", "tenants": ["*"], "allow": ["read", "admin"]}]}},
     });
@@ -64,23 +67,30 @@ fn killed_import_from_a_protected_server_resumes() {
 }
 
 #[test]
-fn changed_external_label_is_reported_only_for_the_same_server_and_tenant() {
+fn changed_external_label_is_refused_only_for_the_same_server_and_tenant() {
     let (old, new) = (Fixture::new(), Fixture::new());
     for tenant in ["one", "two"] {
         old.import(&kind_dir(&sample_blocks(), "thanos-raw"), &["--tenant", tenant]);
     }
     let server = old.varve();
-    let warns = |path: &str, tenant: &str, zone: &str| {
+    let refuses = |path: &str, tenant: &str, zone: &str| {
         let header = format!("--source-header=X-Scope-OrgID: {tenant}");
         let label = format!("--external-label=zone={zone}");
         let flags = ["--start=2026-12-01T01:00:00Z", "--end=2026-12-01T03:00:00Z", &header, &label];
-        new.import(Path::new(&server.url(path)), &flags).contains("an earlier import has series")
+        let output = new.run("import", Path::new(&server.url(path)), &flags, "");
+        assert_ne!(
+            output.ok,
+            output.text.contains("an earlier import has series"),
+            "{}",
+            output.text
+        );
+        !output.ok
     };
-    assert!(!warns("", "one", "a"));
-    assert!(!warns("", "one", "a"));
-    assert!(!warns("", "two", "b"));
-    assert!(!warns("/prometheus", "one", "c"));
-    assert!(warns("", "one", "d"));
+    assert!(!refuses("", "one", "a"));
+    assert!(!refuses("", "one", "a"));
+    assert!(!refuses("", "two", "b"));
+    assert!(!refuses("/prometheus", "one", "c"));
+    assert!(refuses("", "one", "d"));
 }
 
 #[test]
@@ -128,8 +138,63 @@ fn plan_shows_the_external_labels_that_the_series_of_prometheus_get() {
     assert_eq!(Vec::from_iter(stored.keys()), [r#"__name__="up",cluster="eu",zone="z","#]);
 }
 
+/// Prometheus is the oracle: each tenant of the import must get the series that it has sent there.
 #[test]
-fn second_prometheus_with_the_same_external_labels_causes_a_warning() {
+fn import_applies_the_relabeling_of_the_matching_remote_write_entry() {
+    let (live, imported) = (Fixture::new(), Fixture::new());
+    let varve = live.varve();
+    let keep = |team| json!({"source_labels": ["team"], "regex": team, "action": "keep"});
+    // Prometheus shows empty strings in another form than it reads them.
+    let rules = json!([
+        keep("shop"),
+        {"source_labels": ["cluster", "team"], "separator": "", "target_label": "joined"},
+        {"source_labels": ["absent"], "regex": "", "target_label": "secret", "replacement": ""},
+        {"source_labels": ["team"], "regex": "", "action": "drop"},
+    ]);
+    let queue = json!({"batch_send_deadline": "50ms"});
+    let config = json!({
+        "global": {"external_labels": {"cluster": "eu"}},
+        "remote_write": [
+            {"url": varve.url("/tenant/shop/api/v1/write"), "write_relabel_configs": rules, "queue_config": queue},
+            {"url": varve.write_url(), "name": "pay", "headers": {"X-Scope-OrgID": "pay"},
+             "write_relabel_configs": [keep("pay")], "queue_config": queue},
+        ],
+    });
+    let Some(server) = Prometheus::start("source", live.dir.path(), &config.to_string(), "") else {
+        return;
+    };
+    let names = |varve: &Varve, tenant: &str| {
+        Vec::from_iter(read(&varve.url(&format!("/tenant/{tenant}/api/v1/read"))).into_keys())
+    };
+    let start = format!("--start={}", SystemClock.now_ms() / 1000 - 60);
+    wait_for("Prometheus sends to both tenants", Duration::from_secs(60), || {
+        let sample = [(SystemClock.now_ms(), 1.0)];
+        let of = |team| series(&[("__name__", "up"), ("secret", "s"), ("team", team)], &sample);
+        send(&server.write_url(), "anonymous", body(vec![of("shop"), of("pay")]));
+        ["shop", "pay"].iter().all(|tenant| !names(&varve, tenant).is_empty()).then_some(())
+    });
+
+    let url = server.url("");
+    let source = Path::new(&url);
+    let refusal = imported.refusals(source, &[&start]);
+    assert!(refusal.contains("--remote-write pay or --ignore-remote-write"), "{refusal}");
+    for flags in [
+        &["--tenant=shop"][..],
+        &["--tenant=pay"],
+        &["--tenant=copy", "--remote-write=pay"],
+        &["--tenant=all", "--ignore-remote-write"],
+    ] {
+        imported.import(source, &[flags, &[&start]].concat());
+    }
+    let result = imported.varve();
+    for (tenant, expected) in [("shop", "shop"), ("pay", "pay"), ("copy", "pay")] {
+        assert_eq!(names(&result, tenant), names(&varve, expected), "{tenant}");
+    }
+    assert_eq!(names(&result, "all").len(), 2);
+}
+
+#[test]
+fn second_prometheus_with_the_same_external_labels_is_refused() {
     let (fixture, now) = (Fixture::new(), SystemClock.now_ms());
     let start = |(name, cluster): (&str, &str)| {
         let config = format!("global: {{external_labels: {{cluster: {cluster}}}}}");
@@ -140,8 +205,9 @@ fn second_prometheus_with_the_same_external_labels_causes_a_warning() {
         let request = body(vec![series(&[("__name__", "up")], &[(now - 1000, 1.0)])]);
         assert_eq!(send(&server.write_url(), "anonymous", request).status, 204);
         let start = format!("--start={}", now / 1000 - 60);
-        let output = fixture.import(Path::new(&server.url("")), &[&start]);
-        assert_eq!(output.contains("from another source"), is_merged, "{output}");
+        let output = fixture.run("import", Path::new(&server.url("")), &[&start], "");
+        let outcome = (!output.ok, output.text.contains("from another source"));
+        assert_eq!(outcome, (is_merged, is_merged), "{}", output.text);
     }
 }
 

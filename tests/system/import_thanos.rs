@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use ulid::Ulid;
 
 use varve_model::{Labels, Series};
+use varve_runtime::{Clock, SystemClock};
 use varve_testkit::blocks::sample_blocks;
 use varve_testkit::dependency;
 use varve_tests::http::{get, post};
@@ -302,14 +303,19 @@ fn receive_tenants_stay_separate() {
     assert_refused(&fixture, &source, &["--tenant", "c"], "no block is selected");
     assert_refused(&fixture, &source, &["--replica-label", "k8s_cluster"], "would merge");
     assert_refused(&fixture, fixture.dir.path(), &["--tenant", "source"], "source/a, source/b");
-    let output = fixture.import(&source, &["--dry-run"]);
-    assert!(output.contains("use --replica-label receive_replica"), "{output}");
+    // Tenant b has only one replica.
+    for flags in [&[][..], &["--tenant", "b"]] {
+        assert_refused(&fixture, &source, flags, "use --replica-label receive_replica");
+    }
 
-    let trial = fixture.import(&source, &["--tenant", "a"]);
+    let trial = fixture.import(&source, &["--tenant", "a", "--allow-separate-replicas"]);
     let id = import_id(&trial);
     assert_refused(&fixture, &source, &["--replica-label", "receive_replica"], id);
     assert!(fixture.run("undo-import", Path::new(id), &[], "").ok);
-    let output = fixture.import(&source, &["--tenant", "default-tenant", "--dry-run"]);
+    let output = fixture.import(
+        &source,
+        &["--tenant=default-tenant", "--replica-label=receive_replica", "--dry-run"],
+    );
     assert!(output.contains("destination: tenant anonymous"), "{output}");
 
     fixture.import(&source, &["--tenant", "a", "--replica-label", "receive_replica"]);
@@ -323,23 +329,22 @@ fn receive_tenants_stay_separate() {
 }
 
 #[test]
-fn second_tenant_for_one_destination_is_reported_until_the_undo() {
+fn second_tenant_for_one_destination_is_refused_until_the_undo() {
     let fixture = Fixture::new();
     let source = bucket(&fixture, &[json!({"tenant_id": "a"}), json!({"tenant_id": "b"})]);
-    let warns = |flags: &[&str]| {
-        let output = fixture.import(&source, &[flags, &["--dry-run"]].concat());
-        output.contains("already has the data of another source tenant")
+    let refuses = |flags: &[&str]| {
+        fixture.refusals(&source, flags).contains("already has the data of another source tenant")
     };
     let first = fixture.import(&source, &["--tenant=a", "--destination-tenant=b"]);
-    assert!(!warns(&["--tenant=a", "--destination-tenant=b"]));
+    assert!(!refuses(&["--tenant=a", "--destination-tenant=b"]));
     let parent =
         ["--tenant=source", "--select={tenant_id='a'}", "--destination-tenant=b", "--dry-run"];
-    assert!(!fixture.import(fixture.dir.path(), &parent).contains("another source tenant"));
-    assert!(warns(&["--tenant=b"]) && warns(&[]));
+    fixture.import(fixture.dir.path(), &parent);
+    assert!(refuses(&["--tenant=b"]) && refuses(&[]));
     assert!(fixture.run("undo-import", Path::new(import_id(&first)), &[], "").ok);
-    assert!(!warns(&[]));
+    assert!(!refuses(&[]));
     fixture.import(&source, &["--tenant=b"]);
-    assert!(warns(&["--tenant=a", "--destination-tenant=b"]));
+    assert!(refuses(&["--tenant=a", "--destination-tenant=b"]));
 }
 
 #[test]
@@ -349,15 +354,16 @@ fn tenants_under_another_label_or_with_the_default_name_are_not_merged() {
     let advice = "pass --tenant-label tenant";
     assert_refused(&fixture, &source, &["--tenant=a"], advice);
     assert_refused(&fixture, &source, &["--tenant-label=tennant"], "matches no external label");
-    assert!(fixture.import(&source, &["--dry-run"]).contains(advice));
+    assert_refused(&fixture, &source, &[], advice);
+    assert_eq!(fixture.refusals(&source, &["--allow-merged-tenants"]), "");
     let output = fixture.import(&source, &["--tenant=a", "--tenant-label=tenant"]);
-    assert!(output.contains("from 1 blocks") && !output.contains("warning"), "{output}");
+    assert!(output.contains("from 1 blocks"), "{output}");
     fixture.import(&source, &["--select={tenant='a'}", "--tenant=all"]);
-    let output = fixture.import(&source, &["--select={tenant='b'}", "--tenant=all", "--dry-run"]);
+    let output = fixture.refusals(&source, &["--select={tenant='b'}", "--tenant=all"]);
     assert!(output.contains("already has the data of another source tenant"), "{output}");
 
     let source = bucket(&fixture, &[json!({"team": "a"}), json!({"team": "b"})]);
-    let output = fixture.import(&source, &["--tenant=b", "--dry-run"]);
+    let output = fixture.refusals(&source, &["--tenant=b"]);
     assert!(output.contains("pass --tenant-label team"), "{output}");
 
     let streams = ["anonymous", "default-tenant"].map(|name| json!({"tenant_id": name}));
@@ -373,6 +379,9 @@ fn plan_that_merges_clusters_or_omits_a_period_is_refused() {
     assert_refused(&fixture, &source, &["--replica-label", "cluster"], "would merge");
     let simultaneous = ["--external-label", "cluster=b", "--select", "{cluster!='c'}"];
     assert_refused(&fixture, &source, &simultaneous, "would merge");
+    let renamed = ["--external-label", "cluster=b", "--select", "{cluster='c'}"];
+    assert_refused(&fixture, &source, &renamed, "--allow-merged-sources");
+    assert_refused(&fixture, &source, &["--skip-block=01MA"], "matches no block");
     let invalid = format!("01MA{:022}", 2);
     std::fs::write(source.join(&invalid).join("meta.json"), "{").expect("damage a block");
     assert_refused(&fixture, &source, &[], "would be omitted");
@@ -390,31 +399,33 @@ fn plan_that_merges_clusters_or_omits_a_period_is_refused() {
 }
 
 #[test]
-fn nested_blocks_and_replaced_series_labels_are_reported() {
+fn nested_blocks_and_replaced_series_labels_are_refused() {
     let fixture = Fixture::new();
     let (source, id) = (bucket(&fixture, &[json!({"instance": "a"})]), format!("01MA{:022}", 0));
     copy(&source.join(&id), &source.join("team"), &id, |_| {});
-    let output = fixture.import(&source, &["--dry-run"]);
+    let output = fixture.refusals(&source, &[]);
+    let accepted = ["--allow-omitted-directories", "--allow-replaced-labels"];
+    assert_eq!(fixture.refusals(&source, &accepted), "");
+    let output = output + &fixture.refusals(&source, &accepted[..1]);
     for remedy in ["--tenant team", "--external-label instance=a"] {
         assert!(output.contains(remedy), "{output}");
     }
     let flags = ["--tenant=team", "--external-label=instance=a"];
     let output = fixture.import(&source, &flags);
-    assert!(output.contains(&format!("team/{id}")) && !output.contains("warning"), "{output}");
+    assert!(output.contains(&format!("team/{id}")), "{output}");
 
-    for path in ["team/eu", "prod/eu/1", "snapshots/daily"] {
+    for path in ["team/eu", "prod/eu/1", "snapshots/daily", "thanos/upload"] {
         copy(&source.join(&id), &source.join(path), &id, |_| {});
     }
     let omitted = |flags: &[&str]| -> Vec<String> {
-        let output = fixture.import(&source, &[flags, &["--dry-run"]].concat());
+        let output = fixture.refusals(&source, flags);
         let paths = output.lines().filter_map(|line| line.split("in the directory ").nth(1));
         paths.filter_map(|text| text.split(' ').next()).map(str::to_owned).collect()
     };
     assert_eq!(omitted(&[]), ["team", "team/eu", "prod/eu/1"]);
     assert_eq!(omitted(&flags), ["team/eu"]);
 
-    let is_cut_short =
-        || fixture.import(&source, &["--dry-run"]).contains("after 1000 directories");
+    let is_cut_short = || fixture.refusals(&source, &[]).contains("after 1000 directories");
     assert!(!is_cut_short());
     for number in 0..1_000 {
         std::fs::create_dir_all(source.join(format!("logs/{number}"))).expect("create a directory");
@@ -427,39 +438,38 @@ fn nested_blocks_and_replaced_series_labels_are_reported() {
         std::fs::create_dir_all(mimir.join(format!("{tenant}/markers")))
             .expect("create a directory");
     }
-    let output = fixture.import(&mimir, &["--dry-run"]);
-    assert!(!output.contains("after 1000 directories"), "{output}");
+    assert_eq!(fixture.refusals(&mimir, &accepted[1..]), "");
 }
 
 #[test]
-fn changed_external_label_is_reported_after_any_trial_until_the_undo() {
+fn changed_external_label_is_refused_after_any_trial_until_the_undo() {
     let [early, late] = [10, 20].map(|hour| (T0 + hour * HOUR).to_string());
     let trials: [&[&str]; 2] = [&["--end", &early], &["--end", &early, "--match=node_load1"]];
     for (kind, trial) in ["thanos-raw", "thanos-1h"].iter().flat_map(|k| trials.map(|t| (k, t))) {
         let fixture = Fixture::new();
         let trial = fixture.import(&source(kind), &[trial, &["--external-label=zone=a"]].concat());
         let id = import_id(&trial);
-        let warns = |kind: &str, flags: &[&str]| {
-            let output = fixture.import(&source(kind), &[flags, &["--dry-run"]].concat());
+        let refuses = |kind: &str, flags: &[&str]| {
+            let output = fixture.refusals(&source(kind), flags);
             output.contains(&format!("`varve tools undo-import {id} --bucket-url "))
         };
         // The source may have replaced the block of the trial with a downsampled block.
         for kind in ["thanos-raw", "thanos-5m"] {
-            assert!(warns(kind, &["--external-label=zone=b"]), "{kind} after {trial}");
-            assert!(!warns(kind, &["--external-label=zone=a"]));
-            assert!(!warns(kind, &["--external-label=zone=b", "--start", &late]));
+            assert!(refuses(kind, &["--external-label=zone=b"]), "{kind} after {trial}");
+            assert!(!refuses(kind, &["--external-label=zone=a"]));
+            assert!(!refuses(kind, &["--external-label=zone=b", "--start", &late]));
         }
         assert!(fixture.run("undo-import", Path::new(id), &[], "").ok);
-        assert!(!warns(kind, &["--external-label=zone=b"]));
+        assert!(!refuses(kind, &["--external-label=zone=b"]));
     }
 }
 
 #[test]
-fn changed_external_label_is_reported_after_a_sidecar_has_uploaded_the_block() {
+fn changed_external_label_is_refused_after_a_sidecar_has_uploaded_the_block() {
     let fixture = Fixture::new();
     fixture.import(&bucket(&fixture, &[json!({})]), &["--external-label=cluster=eks01"]);
     std::fs::remove_dir_all(fixture.dir.path().join("source")).expect("remove the source");
-    let output = fixture.import(&bucket(&fixture, &[json!({"cluster": "eks-01"})]), &["--dry-run"]);
+    let output = fixture.refusals(&bucket(&fixture, &[json!({"cluster": "eks-01"})]), &[]);
     assert!(output.contains("an earlier import has series"), "{output}");
 
     // The purge of a tenant leaves these objects, and promises that no labels remain.
@@ -500,8 +510,11 @@ fn reimport_restores_expired_samples_once() {
         varve.terminate();
         assert!(fixture.listed("anonymous").is_empty());
         assert!(fixture.import(&source(kind), &[]).contains("pass --reimport"));
+        // The bucket has the retention of the compactor.
+        assert_refused(&fixture, &source(kind), &["--reimport"], "Raise the limit retention first");
         for _ in 0..2 {
-            assert!(!fixture.import(&source(kind), &["--reimport"]).contains("pass --reimport"));
+            let output = fixture.import(&source(kind), &["--reimport", "--retention=0"]);
+            assert!(!output.contains("pass --reimport"), "{output}");
             assert_eq!(fixture.listed("anonymous").len(), blocks);
         }
         assert_eq!(graph(&fixture.varve(), "anonymous", "node_load1", HOUR).0.len(), 41);
@@ -522,7 +535,7 @@ fn reimport_restores_downsampled_series_that_a_retention_rule_has_removed() {
     let points = || graph(&fixture.varve(), "anonymous", "node_load1", HOUR).0.len();
     assert_eq!(points(), 0);
     for _ in 0..2 {
-        fixture.import(&source("thanos-1h"), &["--reimport"]);
+        fixture.import(&source("thanos-1h"), &["--reimport", "--retention=0"]);
         assert_eq!(fixture.listed("anonymous").len(), 2);
         assert_eq!(stored_samples(&fixture), samples);
     }
@@ -554,29 +567,73 @@ fn restored_windows_are_stored_once_and_keep_their_graphs() {
 }
 
 #[test]
-fn import_warns_about_each_retention_period_that_applies() {
+fn import_is_refused_if_retention_would_remove_a_selected_series() {
     let fixture = Fixture::new();
     let config = fixture.dir.path().join("varve.yml");
-    let flags = ["--dry-run", "--config-file", config.to_str().expect("a UTF-8 path")];
-    let rule = |keep| format!("retention_rules: [{{series: node_load1, keep: {keep}}}]");
-    let (all, unmatched) = ("samples for 8d", "series that match no retention rule for 8d");
-    for (limits, expected) in [
-        ("retention: 8d, raw_retention: 3d".to_owned(), &[all][..]),
-        (rule("8d"), &["node_load1 for 8d"]),
-        (rule("100y"), &[]),
-        (format!("retention: 8d, {}", rule("100y")), &[unmatched]),
-        (
-            format!("retention: 8d, raw_retention: 3d, {}", rule("100y")),
-            &[unmatched, "raw samples for 3d"],
-        ),
-    ] {
+    let rule = |series, keep| format!("retention_rules: [{{series: {series}, keep: {keep}}}]");
+    // The limit ends within the block.
+    let partly = format!("retention: {}h", (SystemClock.now_ms() / 1000 - T0) / HOUR - 24);
+    let refusals = |limits: &str, flags: &[&str]| {
         std::fs::write(&config, format!("limits: {{inline: {{defaults: {{{limits}}}}}}}"))
             .expect("write the configuration");
-        let output = fixture.run("import", &source("thanos-raw"), &flags, "").text;
-        let warnings = output.lines().filter_map(|line| line.split_once("anonymous keeps "));
-        let periods: Vec<_> = warnings.filter_map(|(_, text)| text.split(':').next()).collect();
-        assert_eq!(periods, expected, "{limits}: {output}");
+        let file = ["--config-file", config.to_str().expect("a UTF-8 path")];
+        fixture.refusals(&source("thanos-raw"), &[&file, flags].concat())
+    };
+    let (load, rollups) =
+        (["--match=node_load1"], "rollup_5m_retention: 8d, rollup_1h_retention: 9d");
+    for (limits, flags, expected) in [
+        ("retention: 8d, raw_retention: 3d".to_owned(), &[][..], Some("retention")),
+        ("retention: 8d".to_owned(), &["--allow-expired-samples"], None),
+        (partly.clone(), &[], Some("retention")),
+        (rule("node_load1", "8d"), &[], Some("retention_rules")),
+        (rule("absent_metric", "8d"), &[], None),
+        (format!("retention: 8d, {}", rule("node_load1", "100y")), &[], Some("retention")),
+        (format!("retention: 8d, {}", rule("node_load1", "100y")), &load, None),
+        ("raw_retention: 3d".to_owned(), &[], None),
+        (format!("raw_retention: 3d, {rollups}"), &[], Some("rollup_1h_retention")),
+    ] {
+        let output = refusals(&limits, flags);
+        let limit = output.split("Raise the limit ").nth(1).and_then(|text| text.split(' ').next());
+        assert_eq!(
+            (limit, output.is_empty()),
+            (expected, expected.is_none()),
+            "{limits}: {output}"
+        );
     }
+}
+
+#[test]
+fn replica_labels_of_thanos_are_refused_until_they_are_dropped() {
+    for (name, values, is_refused) in [
+        ("thanos_ruler_replica", &["0"][..], true),
+        ("rule_replica", &["0"], true),
+        ("replica", &["0", "1"], true),
+        ("replica", &["0"], false),
+    ] {
+        let fixture = Fixture::new();
+        let source =
+            bucket(&fixture, &Vec::from_iter(values.iter().map(|value| json!({name: value}))));
+        let output = fixture.refusals(&source, &["--match=node_load1"]);
+        assert_eq!(output.contains(&format!("--replica-label {name}.")), is_refused, "{output}");
+        assert_eq!(fixture.refusals(&source, &["--match=node_load1", "--replica-label", name]), "");
+    }
+}
+
+#[test]
+fn printed_undo_command_works_in_a_shell() {
+    let Some(bash) = dependency::BASH.require() else { return };
+    let fixture = Fixture::new();
+    let (dir, name) = (fixture.dir.path(), "it's a (copy) $HOME");
+    std::fs::write(dir.join("my varve.yml"), "{}").expect("write the configuration");
+    let mut import = crate::tools(dir);
+    import.args(["import", "--config-file", "my varve.yml", "--bucket-url"]).arg(dir.join(name));
+    let output = import.arg(source("deletions")).output().expect("run varve").stdout;
+    let output = String::from_utf8_lossy(&output);
+    let (_, command) = output.split_once("to undo this import: varve").expect(&output);
+    let mut shell = bash.command();
+    let undo =
+        shell.args(["-c", &format!("\"$0\"{command}"), crate::BINARY]).current_dir(dir).output();
+    assert!(undo.as_ref().is_ok_and(|undo| undo.status.success()), "{undo:?}");
 }
 
 #[test]
@@ -653,28 +710,20 @@ fn marked_block_needs_a_replacement_in_any_stream() {
 }
 
 #[test]
-fn skipped_blocks_cause_no_warning_about_replicas() {
+fn skipped_blocks_cause_no_refusal_about_replicas() {
     let fixture = Fixture::new();
     let source = bucket(&fixture, &[json!({"replica": "0"}), json!({"replica": "1"}), json!({})]);
     let [first, second] = [0, 1].map(|number| format!("01MA{number:022}"));
-    let assert_no_warning = |flags: &[&str]| {
-        let output =
-            fixture.import(&source, &[flags, &["--dry-run", "--match=node_load1"]].concat());
-        assert!(!output.contains("warning"), "{output}");
+    let assert_accepted = |flags: &[&str]| {
+        assert_eq!(fixture.refusals(&source, &[flags, &["--match=node_load1"]].concat()), "");
     };
-    assert_no_warning(&[
-        "--replica-label=replica",
-        "--skip-block",
-        &first,
-        "--skip-block",
-        &second,
-    ]);
+    assert_accepted(&["--replica-label=replica", "--skip-block", &first, "--skip-block", &second]);
     // A compactor that deduplicates has replaced the blocks of both replicas.
     for id in [first, second] {
         std::fs::write(source.join(id).join("deletion-mark.json"), "{}").expect("mark a block");
     }
-    assert_no_warning(&[]);
-    assert_no_warning(&["--replica-label=replica"]);
+    assert_accepted(&[]);
+    assert_accepted(&["--replica-label=replica"]);
 }
 
 #[test]

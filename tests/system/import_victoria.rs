@@ -73,18 +73,17 @@ fn import_after_failures(is_large: bool) {
     let (fixture, breaks) = (Fixture::new(), Arc::new(AtomicBool::new(true)));
     let url = start(Arc::clone(&breaks), is_large);
     let flags = ["--start", "10", "--end", "30", "--source-header", "Authorization: Bearer secret"];
-    for (flags, error) in [(&flags[..4], "401"), (&flags[..], "failed to export series")] {
+    let named = [&flags[..], &["--match={__name__=~'.+'}"]].concat();
+    for (flags, error) in [(&flags[..4], "401"), (&named[..], "failed to export series")] {
         let output = fixture.run("import", Path::new(&url), flags, "");
         assert!(!output.ok && output.text.contains(error), "{}", output.text);
         assert!(!output.text.contains("--skip-block"), "{}", output.text);
         assert!(fixture.listed("anonymous").is_empty());
     }
     breaks.store(false, Ordering::Relaxed);
-    let output = fixture.import(Path::new(&url), &flags);
-    assert!(
-        output.contains("Examples: h_bucket") && output.contains("without a metric name"),
-        "{output}"
-    );
+    assert!(fixture.refusals(Path::new(&url), &flags).contains("without a metric name"));
+    let output = fixture.import(Path::new(&url), &named);
+    assert!(output.contains("Examples: h_bucket"), "{output}");
 
     let stored = read(&fixture.varve().url("/api/v1/read"));
     let values = |name: &str| {

@@ -90,7 +90,7 @@ pub fn backfill(
                         print(&data.details().join("\n"))?;
                         return data.outcome();
                     }
-                    Line::Error { error } => return Err(error.into()),
+                    Line::Error { error } => return Err(escape_controls(&error).into()),
                 }
             }
         }
@@ -127,7 +127,7 @@ impl Report {
         let refusal = |(limit, samples)| format!("refused: {samples} samples ({limit})");
         lines.extend(self.refusals.iter().map(refusal));
         lines.extend(self.failures.iter().map(|failure| format!("failed: {failure}")));
-        lines
+        lines.iter().map(|line| escape_controls(line)).collect()
     }
 
     fn outcome(&self) -> Result<(), ClientError> {
@@ -138,5 +138,26 @@ impl Report {
             0 => Err("nothing was stored, because the rules have no results in this range".into()),
             _ => Ok(()),
         }
+    }
+}
+
+/// Escapes the control characters in the names of rules and groups, which a terminal would interpret.
+fn escape_controls(text: &str) -> String {
+    let mut escaped = String::new();
+    for c in text.chars() {
+        if c.is_control() { escaped.extend(c.escape_default()) } else { escaped.push(c) }
+    }
+    escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_in_rule_names_are_escaped() {
+        let report =
+            Report { failures: vec!["rule ü\u{1b}[2J\n".to_owned()], ..Report::default() };
+        assert_eq!(report.details()[1], r"failed: rule ü\u{1b}[2J\n");
     }
 }

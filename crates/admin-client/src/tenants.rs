@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use varve_model::TenantId;
 use varve_model::date::CivilTime;
+use varve_model::shell::quote;
 use varve_runtime::config::HumanDuration;
 use varve_wire::v1::{TenantUsage, UnreachableNode};
 
@@ -130,8 +131,9 @@ pub async fn delete(
         client.tenants(Method::POST, &format!("/{tenant}/delete"), &query).await?;
     Ok(format!(
         "queries of tenant {tenant} are now rejected, and its data will be removed at {}; until \
-         then, `varve tenants restore` cancels the deletion",
-        deletion.purge_time()
+         then, `varve tenants restore {}` cancels the deletion",
+        deletion.purge_time(),
+        quote(tenant.as_str())
     ))
 }
 

@@ -25,9 +25,16 @@ pub enum MigrateError {
         /// The reason why it cannot be used.
         detail: String,
     },
-    /// An import would merge different data or omit a period. Each entry is one reason.
+    /// An import would double, merge, drop or leak data. Each entry is one reason.
     #[error("refusing to import:\n  {}", .0.join("\n  "))]
     Refused(Vec<String>),
+    /// Queries would ignore the imported samples in this number of rollup windows.
+    #[error(
+        "queries would ignore the samples in {0} partly filled rollup windows, because the raw \
+         samples of these windows have expired. If the windows come from an import of the other \
+         server of an HA pair, undo that import, and import both servers in one command"
+    )]
+    PartialWindows(u64),
     /// One of several blocks or files failed.
     #[error("{path}: {source}")]
     AtPath {

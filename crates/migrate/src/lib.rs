@@ -24,6 +24,7 @@ mod scratch;
 mod sorter;
 mod stored_block;
 mod table;
+mod write_url;
 
 pub use endpoint::Endpoint;
 pub use error::MigrateError;

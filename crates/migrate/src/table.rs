@@ -28,6 +28,13 @@ pub(crate) fn utc_or_unknown(ms: i64) -> String {
     if ms.unsigned_abs() > MAX_DATE_MS { "an unknown time".to_owned() } else { utc(ms) }
 }
 
+/// Escapes the control characters of a user's text, which a terminal would interpret.
+pub(crate) fn printable(text: &str) -> String {
+    let escape =
+        |c: char| if c.is_control() { c.escape_default().collect() } else { c.to_string() };
+    text.chars().map(escape).collect()
+}
+
 /// Formats a size in bytes.
 pub(crate) fn bytes(size: u64) -> String {
     HumanBytes(size).to_string()

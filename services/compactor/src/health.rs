@@ -193,7 +193,7 @@ impl Compactor {
                 "tenant {tenant} has {count} shipped block(s) that the catalog does not list"
             ),
             impact: "queries do not return their samples",
-            remedy: format!("run: varve tools bucket rebuild-catalog --tenants {tenant}"),
+            remedy: rebuild_remedy(tenant),
         });
         let failed = findings.failed_jobs.iter().map(|(tenant, failed)| Problem {
             group: "compaction runs have failed jobs",
@@ -225,6 +225,13 @@ impl Compactor {
         let of_tenants = stranded.chain(failed);
         [clock, pending, disagreement, unverified].into_iter().flatten().chain(of_tenants).collect()
     }
+}
+
+fn rebuild_remedy(tenant: &TenantId) -> String {
+    let tenant = varve_model::shell::quote(tenant.as_str());
+    format!(
+        "with the bucket settings of a node, run: varve tools bucket rebuild-catalog --tenants {tenant}"
+    )
 }
 
 fn pending_change_problem(PendingChange { settings, effective_ms }: PendingChange) -> Problem {
@@ -265,7 +272,7 @@ pub fn damage_problems(catalog: &Catalog) -> Vec<Problem> {
             runbook: "",
             summary: format!("the catalog of tenant {tenant} is damaged: {error}"),
             impact: "the tenant's queries of history fail, and its samples may not be shipped",
-            remedy: format!("run: varve tools bucket rebuild-catalog --tenants {tenant}"),
+            remedy: rebuild_remedy(&tenant),
         },
     });
     problems.collect()

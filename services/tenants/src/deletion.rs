@@ -161,7 +161,8 @@ impl TenantManager {
         if self.append_record(tenant, current, deletion).await?.is_none() {
             let message = format!(
                 "the deletion of tenant {tenant} was changed concurrently; check its state with \
-                 `varve tenants show`"
+                 `varve tenants show {}`",
+                varve_model::shell::quote(tenant.as_str())
             );
             return Err(Error::new(ErrorKind::Conflict, message));
         }

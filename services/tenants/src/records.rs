@@ -57,7 +57,9 @@ pub async fn check_not_deleted(bucket: &Bucket, tenant: &TenantId) -> Result<(),
         Some(DeletionState::Scheduled) => "is scheduled for deletion",
         Some(DeletionState::Purging | DeletionState::Deleted) => "was deleted",
     };
-    let message = format!("tenant {tenant} {state}; restore it with `varve tenants restore`");
+    let name = varve_model::shell::quote(tenant.as_str());
+    let message =
+        format!("tenant {tenant} {state}; restore it with `varve tenants restore {name}`");
     Err(Error::new(ErrorKind::Forbidden, message))
 }
 

@@ -179,6 +179,14 @@ impl RunFlags {
         Ok(())
     }
 
+    /// Returns the flags that select the configuration file in a suggested command, each after a
+    /// space. The file can have the credentials of the bucket.
+    pub(crate) fn config_flags(&self) -> String {
+        let Some(path) = &self.config_file else { return String::new() };
+        let expand = if self.config_expand_env { " --config-expand-env" } else { "" };
+        format!(" --config-file {}{expand}", varve_model::shell::quote(&path.to_string_lossy()))
+    }
+
     /// Returns the effective configuration and prints its warnings to standard error.
     pub(crate) fn config(&self) -> Result<Config, Failure> {
         let Settings { value: config, warnings } = self.load_config()?;

@@ -162,9 +162,10 @@ fn import_victoria_metrics(flags: &[&str]) {
     assert_eq!(http::get(&format!("{url}/internal/force_flush"), &[]).status, 200);
 
     let [first, end] = [first, end].map(|time| (time / 1000).to_string());
-    let output = fixture.import(Path::new(&url), &["--start", &first, "--end", &end]);
+    let flags = ["--start", &first, "--end", &end, "--match={__name__=~'.+'}"];
+    assert!(fixture.refusals(Path::new(&url), &flags[..4]).contains("without a metric name"));
+    let output = fixture.import(Path::new(&url), &flags);
     assert!(output.contains("Examples: h_bucket") && !output.contains("secret"), "{output}");
-    assert!(output.contains("without a metric name"), "{output}");
     exact.extend([
         floats("repeated", &[], &[(t, 3.0)]),
         floats("edges", &[], &edges[1..6]),

@@ -310,5 +310,6 @@ fn losses_are_reported_and_repaired() {
         println!("{cluster}: {losses} lost samples in {gaps} gaps were reported and repaired");
     }
     assert!(repairs[4].output().contains("varve rules backfill --start"));
+    assert!(repairs[4].output().contains(&format!(" --tenant {}\n", TENANTS[0])));
     assert!(repairs.iter().all(|repair| !repair.output().contains("has refused")));
 }

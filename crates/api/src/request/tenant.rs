@@ -51,6 +51,13 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 #[serde(try_from = "String")]
 pub struct TenantHeader(String);
 
+impl TenantHeader {
+    /// Returns the name of the header.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
 impl Default for TenantHeader {
     fn default() -> Self {
         Self(MIMIR_HEADER.to_owned())

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
-use varve_block::BlockEntry;
 use varve_model::TimeRange;
 use varve_model::date::CivilTime;
 use varve_runtime::SystemClock;
@@ -11,17 +10,20 @@ use varve_tsdb::block::BlockMeta;
 
 use super::{CommandError, Context};
 use crate::export::{Export, ExportOptions};
+use crate::table::utc;
 use crate::{Location, Scratch};
 
 /// Exports to `destination`, a directory or a bucket URL, and prints one line for each block.
 ///
 /// # Errors
-/// Fails if the tenant has no matching samples, or if reading or writing fails. Also fails, after
-/// exporting everything else, if quarantined blocks overlap the time range.
+/// Fails if the tenant has no matching samples, if a part of the time range has only rollups and
+/// `raw_only` is not set, or if reading or writing fails. Also fails, after exporting everything
+/// else, if quarantined blocks overlap the time range.
 pub fn export(
     context: Context,
     destination: &str,
     options: ExportOptions,
+    raw_only: bool,
 ) -> LocalBoxFuture<'_, Result<(), CommandError>> {
     Box::pin(async move {
         let Context { catalog, bucket_client, data_dir, print, .. } = context;
@@ -34,16 +36,25 @@ pub fn export(
                 format!("tenant {tenant} has no blocks in this bucket; check --tenant").into()
             );
         }
-        if latest.raw_horizon() > options.start.unwrap_or(i64::MIN) {
-            let horizon = format_minute(latest.raw_horizon());
-            print(&format!("raw samples up to {horizon} have expired; rollups are not exported"))?;
-        }
         let range =
             TimeRange::new(options.start.unwrap_or(i64::MIN), options.end.unwrap_or(i64::MAX));
-        if latest.blocks(range).await?.iter().any(BlockEntry::is_imported_rollup) {
-            print(
-                "imported downsampled data is exported only with --format parquet --resolution 1h",
-            )?;
+        let rollups = latest.blocks(range).await?.into_iter().filter_map(|block| {
+            let is_selected = options.selectors.iter().any(|one| block.may_match(one, &range));
+            let end = match block.is_derived_rollup() {
+                true => block.max_time.min(latest.raw_horizon()),
+                false => block.max_time,
+            };
+            (block.resolution > 0 && is_selected && end > range.start.max(block.min_time - 1))
+                .then_some(end)
+        });
+        if let Some(end) = rollups.max().filter(|_| !raw_only) {
+            return Err(format!(
+                "the export would lack periods up to {} that have only rollups. Export them with \
+                 --format parquet --resolution 1h, omit them with --start {}, or pass --raw-only",
+                utc(end),
+                utc(end + 999)
+            )
+            .into());
         }
         let scratch = Scratch::create(&data_dir.join("export"))?;
         let export = Export::new(catalog, Arc::new(SystemClock), scratch, destination, options);

@@ -4,13 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::LocalBoxFuture;
-use varve_model::TenantId;
 
-use super::import_limits::{TenantLimits, retention_warnings};
 use super::import_report::{Totals, print_plan, print_progress};
 use super::resume::ResumeFile;
 use super::{CommandError, Context};
-use crate::import::{Import, ImportOptions, Plan, Server, Source, TenantCheck};
+use crate::import::{Import, ImportOptions, LimitsFn, Plan, Server, Source, TenantCheck};
 use crate::{Endpoint, Ingesters, Location, MigrateError, Scratch};
 
 /// The source of an import.
@@ -22,11 +20,11 @@ pub enum ImportSource {
     Server(Box<Endpoint>),
 }
 
-/// Imports `source`. Prints the plan and any warnings first, then the progress, and finally
+/// Imports `source`. Prints the plan first, then the progress, and finally
 /// the skipped blocks and a summary. On return, queries include the imported samples.
 ///
 /// # Errors
-/// Fails if the source cannot be read or the plan is refused. Also fails, after importing
+/// Fails if the source cannot be read or the plan is refused, before it changes the bucket. Also fails, after importing
 /// everything else, if a planned block could not be imported. Running the import again resumes it.
 pub fn import(
     context: Context,
@@ -34,7 +32,7 @@ pub fn import(
     ingesters: Ingesters,
     check_tenant: TenantCheck,
     options: ImportOptions,
-    limits: &dyn Fn(&TenantId) -> TenantLimits,
+    limits: LimitsFn<'_>,
 ) -> LocalBoxFuture<'_, Result<(), CommandError>> {
     Box::pin(async move {
         let Context { catalog, bucket_flag, bucket_client, data_dir, print } = context;
@@ -45,10 +43,7 @@ pub fn import(
             ImportSource::Server(endpoint) => {
                 let file = ResumeFile::open(&data_dir, &endpoint, &options)?;
                 let run_id = resume.insert(file).run_id.clone();
-                let (range, selectors) = (options.range, options.selectors.clone());
-                Source::Server(Box::new(
-                    Server::connect(*endpoint, range, selectors, run_id).await?,
-                ))
+                Source::Server(Box::new(Server::connect(*endpoint, &options, run_id).await?))
             }
         };
         // Running queriers can use their cached catalog for this long.
@@ -58,38 +53,33 @@ pub fn import(
         let import =
             Import::new(source, catalog, bucket_flag, ingesters, check_tenant, scratch, options);
         let import = Arc::new(import);
-        let Plan { streams, jobs, skipped, mut warnings, refusals, source_label_names } =
-            import.plan(|tenant| limits(tenant).labels).await?;
-        let blocks: usize = streams.iter().map(|stream| stream.blocks).sum();
+        let mut plan = import.plan(limits).await?;
+        let blocks: usize = plan.streams.iter().map(|stream| stream.blocks).sum();
         print(&format!("{name}: {blocks} blocks to import"))?;
-        print_plan(&streams, print)?;
+        print_plan(&plan.streams, print)?;
         if has_unknown_labels {
             print(
                 "series also get any external labels of the server; failed to read these labels \
                  from /api/v1/status/config",
             )?;
         }
+        for tenant in plan.streams.iter().map(|stream| &stream.tenant).collect::<BTreeSet<_>>() {
+            print(&format!("destination: tenant {tenant} in bucket {url}"))?;
+        }
+        if plan.refusals.is_empty() {
+            print("checking the series of the source")?;
+            import.check(&mut plan).await?;
+        }
+        let Plan { jobs, skipped, notes, refusals, .. } = plan;
+        let note = |text: &String| print(&format!("note: {text}"));
+        notes.iter().try_for_each(note)?;
         if !refusals.is_empty() {
             return Err(MigrateError::Refused(refusals).into());
-        }
-        for tenant in streams.iter().map(|stream| &stream.tenant).collect::<BTreeSet<_>>() {
-            print(&format!("destination: tenant {tenant} in bucket {url}"))?;
-            let rules = limits(tenant).labels.write_relabel_configs.len();
-            if rules > 0 {
-                print(&format!(
-                    "applying {rules} write_relabel_configs of tenant {tenant}; to import the series that \
-                     they drop, remove the rules and repeat the import with --reimport"
-                ))?;
-            }
         }
         print(&match dry_run {
             true => "dry run: nothing is written to the bucket".to_owned(),
             false => format!("import ID: {}", import.id()),
         })?;
-        let warn = |warning: &String| print(&format!("warning: {warning}"));
-        warnings.extend(retention_warnings(&jobs, limits));
-        warnings.extend(import.warnings(&jobs, &source_label_names).await);
-        warnings.iter().try_for_each(warn)?;
 
         let mut totals = Totals { jobs: jobs.len(), is_reimport, ..Totals::default() };
         let work = Arc::clone(&import).run(jobs, |job, outcome| {
@@ -100,7 +90,7 @@ pub fn import(
             () = work => {}
             never = print_progress(&import, print) => match never? {},
         }
-        import.source_warnings().iter().try_for_each(warn)?;
+        import.source_notes().iter().try_for_each(note)?;
         totals.print(&skipped, dry_run, print)?;
         let Totals { counts, already_imported, failed, .. } = totals;
         if counts.samples + counts.windows > 0 && !dry_run {

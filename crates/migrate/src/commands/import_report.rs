@@ -117,14 +117,6 @@ impl Totals {
                  --restore-deleted to import them"
             ))?;
         }
-        if partial_windows > 0 {
-            print(&format!(
-                "warning: {partial_windows} partly filled rollup windows cannot be completed, because \
-                 their raw samples have expired. If the windows come from an import of the other \
-                 server of an HA pair, pass the IDs of both imports to `varve tools undo-import`, and \
-                 then import both servers in one command"
-            ))?;
-        }
         if *already_imported > 0 && !self.is_reimport {
             print(
                 "to restore imported samples that retention has since removed, pass --reimport; after a \

@@ -7,7 +7,6 @@ mod backup;
 mod bucket;
 mod export;
 mod import;
-mod import_limits;
 mod import_report;
 mod parquet_export;
 mod rebuild;
@@ -25,7 +24,6 @@ pub use self::bucket::{
 };
 pub use self::export::export;
 pub use self::import::{ImportSource, import};
-pub use self::import_limits::TenantLimits;
 pub use self::parquet_export::export_parquet;
 pub use self::rebuild::rebuild_catalogs;
 pub use self::restore::{RestoreOptions, restore_bucket, restore_tenant};

@@ -5,7 +5,7 @@ use varve_bucket::MissingPeriod;
 use varve_bucket::catalog::rebuild::rebuild_catalog;
 use varve_model::TenantId;
 
-use super::{CommandError, Context};
+use super::{CommandError, Context, select_tenants};
 use crate::table::describe_missing;
 
 /// Rebuilds the catalogs of `tenants`, or of all tenants if the list is empty.
@@ -22,6 +22,9 @@ pub fn rebuild_catalogs(
         let Context { catalog, print, .. } = context;
         if tenants.is_empty() {
             tenants = catalog.tenants().await?;
+        } else {
+            // A command without the settings of the bucket would otherwise rebuild an empty one.
+            select_tenants(&catalog, Vec::new()).await?;
         }
         if tenants.is_empty() {
             return print(&format!("{} contains no tenants", catalog.bucket().url()));

@@ -26,8 +26,9 @@ impl ResumeFile {
         let selectors = Vec::from_iter(selectors.iter().map(selector)).join(" or ");
         // A token can select the data too. The end defaults to the current time.
         let selection = (tenant, destination_tenant, selectors, range.start);
+        let (identity, entry) = (source.identity(), &options.remote_write);
         let arguments =
-            format!("{} {:?} {selection:?} {dry_run}", source.identity(), source.headers);
+            format!("{identity} {:?} {selection:?} {entry:?} {dry_run}", source.headers);
         let path = dir.join(format!("import-{:016x}.resume", xxh3_64(arguments.as_bytes())));
         let saved = std::fs::read_to_string(&path).ok().filter(|id| Ulid::from_string(id).is_ok());
         let run_id = saved.unwrap_or_else(|| Ulid::from_bytes(random_bytes()).to_string());

@@ -1,5 +1,6 @@
 //! Extracts PromQL queries from Grafana dashboards.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
@@ -33,15 +34,16 @@ pub(super) struct PanelQuery {
 /// Fails if there are none, or if a file cannot be read or parsed.
 pub(super) fn read(dir: &Path) -> Result<Vec<Dashboard>, CommandError> {
     let mut files = Vec::new();
-    find_json_files(dir, &mut files)
+    find_json_files(dir, &mut BTreeSet::new(), &mut files)
         .map_err(|e| format!("failed to read {}: {e}", dir.display()))?;
     files.sort();
     let mut all = Vec::new();
     for path in files {
         let file = path.display();
-        let text = std::fs::read(&path).map_err(|e| format!("failed to read {file}: {e}"))?;
-        let mut json: Value =
-            serde_json::from_slice(&text).map_err(|e| format!("failed to parse {file}: {e}"))?;
+        let text =
+            std::fs::read_to_string(&path).map_err(|e| format!("failed to read {file}: {e}"))?;
+        let mut json: Value = serde_json::from_str(text.trim_start_matches('\u{feff}'))
+            .map_err(|e| format!("failed to parse {file}: {e}"))?;
         // Grafana's HTTP APIs wrap the dashboard in an object.
         if let Some(key) = ["dashboard", "spec"].into_iter().find(|key| json[key].is_object()) {
             json = json[key].take();
@@ -80,13 +82,27 @@ fn stores_logs(kind: &str) -> bool {
     kind.contains("loki") || kind.contains("logs")
 }
 
-fn find_json_files(path: &Path, files: &mut Vec<PathBuf>) -> std::io::Result<()> {
-    if path.metadata()?.is_dir() {
-        for entry in std::fs::read_dir(path)? {
-            find_json_files(&entry?.path(), files)?;
-        }
-    } else if path.extension().is_some_and(|kind| kind == "json") {
+/// Adds each JSON file at or below `path` to `files` once, however many links lead to it.
+fn find_json_files(
+    path: &Path,
+    seen: &mut BTreeSet<PathBuf>,
+    files: &mut Vec<PathBuf>,
+) -> std::io::Result<()> {
+    let is_json = path.extension().is_some_and(|kind| kind.eq_ignore_ascii_case("json"));
+    let is_dir = path.metadata()?.is_dir();
+    if !(is_dir || is_json) || !seen.insert(path.canonicalize()?) {
+        return Ok(());
+    }
+    if !is_dir {
         files.push(path.to_owned());
+        return Ok(());
+    }
+    for entry in std::fs::read_dir(path)? {
+        let entry = entry?;
+        // These are the attribute files of macOS, and the versions of a mounted ConfigMap.
+        if !matches!(entry.file_name().as_encoded_bytes(), [b'.', b'_' | b'.', ..]) {
+            find_json_files(&entry.path(), seen, files)?;
+        }
     }
     Ok(())
 }
@@ -123,5 +139,37 @@ fn collect(parent: &Value, library: &Value, dashboard: &mut Dashboard) {
             }
         }
         collect(panel, library, dashboard);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn each_dashboard_is_read_once() {
+        let dir = tempfile::tempdir().expect("create a directory");
+        let path = |name: &str| dir.path().join(name);
+        let dashboard = |title| {
+            format!(r#"{{"title": "{title}", "panels": [{{"targets": [{{"expr": "up"}}]}}]}}"#)
+        };
+        std::fs::create_dir(path("..2027_01_09")).expect("create a directory");
+        for (name, text) in [
+            ("..2027_01_09/mounted.json", dashboard("mounted")),
+            ("UPPER.JSON", dashboard("upper")),
+            ("marked.json", format!("\u{feff}{}", dashboard("marked"))),
+            ("._marked.json", "\0\u{5}\u{16}\u{7}".to_owned()),
+        ] {
+            std::fs::write(path(name), text).expect("write a file");
+        }
+        for (target, link) in
+            [("..2027_01_09", "..data"), ("..data/mounted.json", "mounted.json"), (".", "loop")]
+        {
+            symlink(target, path(link)).expect("create a link");
+        }
+        let titles = read(dir.path()).expect("valid dashboards").into_iter().map(|one| one.title);
+        assert_eq!(Vec::from_iter(titles), ["upper", "marked", "mounted"]);
     }
 }

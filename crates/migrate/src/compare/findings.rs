@@ -2,6 +2,7 @@
 
 use super::difference::Difference;
 use super::report::figure;
+use crate::table::printable;
 
 /// The kinds of finding, from the most to the least severe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -114,7 +115,9 @@ impl Findings {
         for section in self.sections().filter(|section| section[0].kind != Kind::Empty) {
             lines.push(format!("{}: {}", section[0].kind.heading(), section.len()));
             for Finding { kind, title, description, query, .. } in section {
+                let (title, description) = (printable(title), printable(description));
                 if kind.is_fault() {
+                    let query = printable(&query.replace(['\n', '\t'], " "));
                     lines.push(format!("  {title}: {description}\n      {query}"));
                 } else if *kind == Kind::Inconclusive {
                     lines.push(format!("  {title}: {description}"));
@@ -122,5 +125,17 @@ impl Findings {
             }
         }
         lines
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_are_escaped() {
+        let mut findings = Findings::new(false);
+        findings.add(Kind::NotCompared, ["Ü\u{1b}[2J\n", "up\n> 0\r"], "\u{7}".to_owned());
+        assert_eq!(findings.lines()[1], "  Ü\\u{1b}[2J\\n: \\u{7}\n      up > 0\\r");
     }
 }

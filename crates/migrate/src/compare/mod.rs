@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use futures::future::LocalBoxFuture;
+use varve_model::shell::quote;
 use varve_promql::parse::{Options, parse_expr};
 
 use self::dashboards::PanelQuery;
@@ -30,6 +31,7 @@ use self::variables::{Variables, refers_to};
 use crate::Endpoint;
 use crate::commands::{CommandError, PrintFn};
 use crate::import::gaps::preference;
+use crate::table::printable;
 
 /// Length of the period whose raw samples are compared at once.
 const SAMPLES_PERIOD_MS: i64 = 3_600_000;
@@ -229,7 +231,7 @@ impl Comparison {
             let variables =
                 Variables::new(dashboard, &self.options.variables, &self.servers[0], range).await;
             for message in &dashboard.omitted {
-                (self.print)(&format!("{}: {message}", dashboard.title))?;
+                (self.print)(&printable(&format!("{}: {message}", dashboard.title)))?;
             }
             let mut results = Vec::new();
             for panel in &dashboard.queries {
@@ -252,7 +254,8 @@ impl Comparison {
         let queries = match variables.expand(text, repeats) {
             Ok(queries) => queries,
             Err(name) => {
-                let detail = format!("failed to resolve ${name}; pass --var {name}=VALUE");
+                let detail =
+                    format!("failed to resolve ${name}; pass --var {}=VALUE", quote(&name));
                 self.record(Outcome::Unresolved, [&title, text], detail);
                 return Ok(Vec::new());
             }

@@ -54,12 +54,12 @@ impl Import {
             windows.keep(&kept);
             counts.windows += windows.len() as u64;
             counts.deleted += (missing.len() - windows.len()) as u64;
-            if !self.options.dry_run {
+            if !job.is_dry_run {
                 let (floats, histograms) = (floats.within(&kept), histograms.within(&kept));
                 writer.push_rollup(labels, Rollup { floats, histograms, windows }, Vec::new())?;
             }
         }
-        let is_written = counts.windows > 0 && !self.options.dry_run;
+        let is_written = counts.windows > 0 && !job.is_dry_run;
         Ok((is_written.then(|| writer.finish()).transpose()?, counts))
     }
 

@@ -3,18 +3,19 @@
 //! of both imports.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
 
 use futures::TryStreamExt;
 use ulid::Ulid;
 use varve_block::BlockEntry;
-use varve_bucket::Snapshot;
-use varve_model::{DAY_MS, Labels, MatchOp, Matcher, TimeRange, TimeRanges};
+use varve_model::{DAY_MS, Labels, MatchOp, Matcher, TenantId, TimeRange, TimeRanges};
 
 use super::job::Destination;
 use super::label_sample::LabelSample;
 use super::origins::OriginRecord;
+use super::same_samples::Pair;
 use super::streams::Stream;
-use super::{Import, Job, PlannedStream};
+use super::{Consequence, Import, Job, Plan, Source, SourceBlock};
 use crate::endpoint::label_text;
 use crate::error::Result;
 use crate::ingesters::name_matcher;
@@ -23,45 +24,57 @@ use crate::ingesters::name_matcher;
 /// other external labels, and the imports that have that series.
 type Counterparts<'a> = BTreeMap<&'a Labels, (Labels, BTreeSet<Ulid>)>;
 
+/// An earlier import that has given another source the labels of a planned stream.
+#[derive(Clone, Debug)]
+pub(super) struct OtherSource {
+    tenant: TenantId,
+    labels: BTreeMap<String, String>,
+    import: Ulid,
+    /// The last period that both imports have.
+    period: TimeRange,
+}
+
 impl Import {
-    /// Returns a warning if `destination` has blocks from another tenant of a source.
+    /// Refuses the plan if `destination` has blocks from another tenant of a source.
     pub(super) async fn check_source_tenants(
         &self,
         Destination { tenant, source_tenant, origins, .. }: &Destination,
-    ) -> Result<Option<String>> {
-        let Some(source_tenant) = source_tenant else { return Ok(None) };
+        plan: &mut Plan,
+    ) -> Result<()> {
+        let Some(source_tenant) = source_tenant else { return Ok(()) };
         let mut imports = origins.of_other_tenants(source_tenant);
         if !imports.is_empty() {
             // The records of an import remain after its undo.
             let blocks = self.catalog.refresh(tenant).await?.all_blocks().await?;
             imports.retain(|id| blocks.iter().any(|block| block.provenance.imports().contains(id)));
         }
-        Ok(imports.first().map(|import| {
-            format!(
+        if let Some(import) = imports.first() {
+            let reason = format!(
                 "tenant {tenant} already has the data of another source tenant, from import \
                  {import}. This import would add source tenant {source_tenant} to that data. To keep \
                  the tenants separate, pass another --destination-tenant"
-            )
-        }))
+            );
+            plan.object(Consequence::MergedTenants, reason);
+        }
+        Ok(())
     }
 
-    /// Returns a warning for each planned label set that an earlier import has given to another source
-    /// in the same period. `streams` are the streams of the destination.
-    pub(super) async fn check_other_sources(
+    /// Records each planned label set that an earlier import has given to another source in the same
+    /// period, unless that source is another replica. `streams` are the streams of the destination.
+    pub(super) async fn find_other_sources(
         &self,
         Destination { tenant, relabeling, origins, .. }: &Destination,
         streams: &[Stream],
-        planned: &[PlannedStream],
-    ) -> Result<Vec<String>> {
+        plan: &mut Plan,
+    ) -> Result<()> {
         let mut periods = BTreeMap::<_, Vec<&TimeRange>>::new();
-        for stream in planned.iter().filter(|stream| stream.tenant == *tenant) {
+        for stream in plan.streams.iter().filter(|stream| stream.tenant == *tenant) {
             periods.entry(&stream.labels).or_default().extend(stream.times.as_slice());
         }
         let snapshot = self.catalog.refresh(tenant).await?;
         let mut blocks = snapshot.all_blocks().await?;
         // A derived rollup spans many weeks, so raw blocks locate an import more precisely.
         blocks.retain(|b| !b.is_derived_rollup() || b.range.start < snapshot.raw_horizon());
-        let mut warnings = Vec::new();
         for (labels, times) in periods {
             // The plan of a server has one stream, and adds the server's labels to that stream.
             let has_labels = |stream: &&Stream| {
@@ -69,21 +82,84 @@ impl Import {
             };
             let own = Vec::from_iter(streams.iter().filter(has_labels));
             let is_own = |origin: &u64| own.iter().any(|stream| stream.origins.contains(origin));
-            let others = origins.of_other_sources(labels, is_own);
+            let mut others = origins.of_other_sources(labels, is_own);
+            let jobs =
+                plan.jobs.iter().filter(|job| job.tenant == *tenant && job.all_labels() == *labels);
+            let replicas: Option<BTreeSet<_>> = jobs
+                .flat_map(|job| {
+                    job.blocks.iter().map(move |block| self.replica_identity(job, block))
+                })
+                .collect();
+            if let Some(replicas) = replicas {
+                let same =
+                    BTreeSet::from_iter(replicas.iter().flat_map(|r| origins.with_labels(r)));
+                others.retain(|import| same.contains(import));
+            }
             let times: TimeRanges = times.into_iter().copied().collect();
-            let overlapping = blocks.iter().filter(|block| times.overlaps(block.span()));
-            let mut imports = overlapping.flat_map(|block| block.provenance.imports());
-            warnings.extend(imports.find(|import| others.contains(*import)).map(|import| {
-                format!(
-                    "tenant {tenant} already has the labels {} for this period from another \
-                     source, from import {import}. Unless both sources are the same server or an HA \
-                     pair, their series are merged, and overlapping samples are dropped. To keep them \
-                     separate, pass another --external-label or --destination-tenant",
-                    label_text(labels)
-                )
-            }));
+            for import in others {
+                let spans =
+                    blocks.iter().filter(|block| block.provenance.imports().contains(&import));
+                let common = times.intersection(&spans.map(BlockEntry::span).collect());
+                if let Some(&period) = common.as_slice().last() {
+                    let (tenant, labels) = (tenant.clone(), labels.clone());
+                    plan.other_sources.push(OtherSource { tenant, labels, import, period });
+                }
+            }
         }
-        Ok(warnings)
+        Ok(())
+    }
+
+    /// Returns the external labels of `job` with the replica labels of `block`, if it has any.
+    pub(super) fn replica_identity(
+        &self,
+        job: &Job,
+        block: &SourceBlock,
+    ) -> Option<BTreeMap<String, String>> {
+        let added = self.source.added_labels().unwrap_or_else(Labels::empty);
+        let configured = self.options.external_labels.iter().map(|(n, v)| (n.as_str(), v.as_str()));
+        let all = block.meta.external_labels().chain(configured).chain(added.iter());
+        let replica =
+            all.filter(|(name, _)| name.contains("replica") && job.relabeling.drops(name));
+        let replica =
+            Vec::from_iter(replica.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        (!replica.is_empty()).then(|| job.all_labels().into_iter().chain(replica).collect())
+    }
+
+    /// Refuses the plan if another source has the labels of `stream`, unless the series show that
+    /// both sources are the same server.
+    pub(super) async fn check_other_source(
+        self: &Arc<Self>,
+        stream: &[Job],
+        sample: &LabelSample,
+        plan: &mut Plan,
+    ) -> Result<()> {
+        // A server reports its own labels, so it is the sender of the live series with these labels.
+        if matches!(self.source, Source::Server(_)) && sample.is_live() {
+            return Ok(());
+        }
+        let (tenant, labels) = (&stream[0].tenant, stream[0].all_labels());
+        let mut others = plan.other_sources.clone();
+        others.retain(|other| other.tenant == *tenant && other.labels == labels);
+        let pair = |series: &Labels| Pair {
+            imported: series.clone(),
+            stored: series.clone(),
+            group: String::new(),
+        };
+        let pairs = Vec::from_iter(sample.all().map(pair));
+        for OtherSource { import, period, .. } in others {
+            if self.same_samples(stream, period, &pairs).await?.is_none() {
+                let reason = format!(
+                    "tenant {tenant} already has the labels {} for this period from another source, \
+                     from import {import}. Unless both sources are the same server or an HA pair, \
+                     overlapping samples would be dropped. To keep the sources separate, pass another \
+                     --external-label or --destination-tenant",
+                    label_text(&labels)
+                );
+                plan.object(Consequence::MergedSources, reason);
+                break;
+            }
+        }
+        Ok(())
     }
 
     /// Returns a refusal for each label that `jobs` drop and that earlier imports have kept. `jobs`
@@ -115,37 +191,40 @@ impl Import {
         Ok(refusals)
     }
 
-    /// Returns a warning if earlier imports have most series of `sample` only with other external
+    /// Returns a refusal if earlier imports have most series of `sample` only with other external
     /// labels, or have any of these series from the same source with other external labels. `jobs`
     /// must have one stream.
     pub(super) async fn compare_earlier_imports(
         &self,
         jobs: &[Job],
         sample: &LabelSample,
-        snapshot: &Snapshot,
     ) -> Result<Option<String>> {
+        let (snapshot, own) = (self.catalog.refresh(&jobs[0].tenant).await?, jobs[0].all_labels());
         let (all, matcher) = (snapshot.all_blocks().await?, name_matcher(sample.names())?);
         let records: HashSet<&OriginRecord> = jobs.iter().flat_map(|job| &job.relabeled).collect();
         let (mut equal, mut similar, mut relabeled) =
             (BTreeSet::new(), Counterparts::new(), Counterparts::new());
         for block in last_days(&all, jobs) {
             let imports = block.provenance.imports();
-            let is_recorded = |labels| {
-                imports.iter().any(|id| records.contains(&OriginRecord::new(*id, &labels)))
+            let is_recorded = |labels: BTreeMap<String, String>| {
+                labels != own
+                    && imports.iter().any(|id| records.contains(&OriginRecord::new(*id, &labels)))
             };
-            let stored = self.open(snapshot, block);
+            let stored = self.open(&snapshot, block);
             let mut batches = stored.stream(|reader| reader.series(vec![matcher.clone()], 0));
             while let Some(batch) = batches.try_next().await? {
                 for earlier in &batch {
                     for new in sample.series(earlier.metric_name()) {
                         if new == earlier {
                             equal.insert(new);
-                        } else if self.may_be_relabeled(earlier, new) {
-                            add_counterpart(&mut similar, new, earlier, imports);
                         } else if !records.is_empty()
                             && sample.external_labels_for(new, earlier).is_some_and(is_recorded)
                         {
                             add_counterpart(&mut relabeled, new, earlier, imports);
+                        } else if self.may_be_relabeled(earlier, new, &own)
+                            && !sample.is_of_other_server(new, earlier)
+                        {
+                            add_counterpart(&mut similar, new, earlier, imports);
                         }
                     }
                 }
@@ -156,7 +235,7 @@ impl Import {
         Ok(example.or(relabeled.first_key_value()).map(|(new, (earlier, imports))| {
             format!(
                 "an earlier import has series such as {earlier}, and this import has {new}. If both \
-                 come from the same server, queries such as sum() will count them twice. In that \
+                 come from the same server, queries such as sum() would count them twice. In that \
                  case, run `{}`, and then repeat this import",
                 self.undo_command(imports)
             )
@@ -164,11 +243,16 @@ impl Import {
     }
 
     /// Returns whether adding or omitting `--external-label` can turn `earlier` into `new`. Another
-    /// value of a label usually identifies another server.
-    fn may_be_relabeled(&self, earlier: &Labels, new: &Labels) -> bool {
+    /// value of a label usually identifies another server, unless it is an `external` replica label.
+    fn may_be_relabeled(
+        &self,
+        earlier: &Labels,
+        new: &Labels,
+        external: &BTreeMap<String, String>,
+    ) -> bool {
         new.iter().all(|(name, value)| match earlier.get(name) {
             "" => self.options.external_labels.contains_key(name),
-            other => other == value,
+            other => other == value || (name.contains("replica") && external.contains_key(name)),
         })
     }
 }

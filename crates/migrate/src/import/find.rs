@@ -17,8 +17,8 @@ use crate::{Location, MigrateError};
 const META_CONCURRENCY: usize = 16;
 /// Maximum number of directories that are searched for omitted blocks.
 pub(super) const MAX_SEARCHED_DIRS: usize = 1_000;
-/// The directory in which Prometheus keeps links to its own blocks.
-const SNAPSHOTS: &str = "snapshots";
+/// The directories in which Prometheus and the Thanos sidecar keep links to the server's blocks.
+const LINK_DIRS: [&str; 2] = ["snapshots", "thanos/upload"];
 /// The end of the path of each tenant's deletion marks in a Mimir or Cortex bucket.
 const MARKERS: &str = "/markers";
 /// The file with which Thanos, Mimir and Cortex mark a block that has been replaced.
@@ -101,13 +101,25 @@ pub(super) async fn find(source: &Location, tenant: Option<&TenantId>) -> Result
 /// was not searched.
 async fn find_nested(source: &Location, dirs: Vec<String>) -> Vec<BlockDir> {
     let (mut pending, mut nested) = (VecDeque::from(dirs), Vec::new());
-    pending.retain(|path| path != SNAPSHOTS && !path.ends_with(MARKERS));
+    let is_searched =
+        |path: &String| !LINK_DIRS.contains(&path.as_str()) && !path.ends_with(MARKERS);
+    pending.retain(is_searched);
     for _ in 0..MAX_SEARCHED_DIRS {
         let Some(path) = pending.pop_front() else { break };
         // A directory such as `lost+found` can be unreadable.
         let (blocks, others) = list(source, &path).await.unwrap_or_default();
-        pending.extend(others);
-        nested.extend((!blocks.is_empty()).then_some(BlockDir::Nested(path)));
+        pending.extend(others.into_iter().filter(is_searched));
+        // The blocks of Varve's own bucket, which can share the source's bucket, have no such file.
+        let has_meta = async |block: String| {
+            !matches!(source.get(&format!("{block}/{META_JSON}")).await, Ok(None))
+        };
+        let mut found = stream::iter(blocks).map(has_meta).buffer_unordered(META_CONCURRENCY);
+        while let Some(is_block) = found.next().await {
+            if is_block {
+                nested.push(BlockDir::Nested(path));
+                break;
+            }
+        }
     }
     nested.extend(pending.pop_front().map(BlockDir::Unsearched));
     nested

@@ -17,7 +17,7 @@ use super::origins::{OriginRecord, Origins};
 use super::periods::Part;
 use super::relabel::{Relabeling, public_labels};
 
-use super::{ImportOptions, SourceBlock};
+use super::{ImportOptions, Retention, SourceBlock};
 
 /// Number of bits in a cut number. It is small enough for every JSON parser to represent the number
 /// exactly.
@@ -37,6 +37,7 @@ pub struct Job {
     /// The time range to import.
     pub range: TimeRange,
     pub(super) relabeling: Arc<Relabeling>,
+    pub(super) retentions: Arc<[Retention]>,
     /// The number of the job's group. The jobs of a group have the same tenant, external labels and
     /// resolution, so they may contain the same series.
     pub(super) group: usize,
@@ -50,6 +51,8 @@ pub struct Job {
     pub(super) server_labels: BTreeMap<String, String>,
     /// The records of earlier imports that have given the blocks other external labels.
     pub(super) relabeled: Vec<OriginRecord>,
+    /// Whether the job only counts its samples.
+    pub(super) is_dry_run: bool,
 }
 
 /// The state of a destination tenant that affects the plan.
@@ -57,6 +60,7 @@ pub(super) struct Destination {
     pub(super) tenant: TenantId,
     pub(super) source_tenant: Option<String>,
     pub(super) relabeling: Arc<Relabeling>,
+    pub(super) retentions: Arc<[Retention]>,
     pub(super) undone: Vec<UndoRecord>,
     /// The deletions whose samples the import restores.
     pub(super) restored: PastDeletions,
@@ -98,6 +102,8 @@ pub(super) fn jobs(
             resolution,
             range,
             relabeling: Arc::clone(&destination.relabeling),
+            retentions: Arc::clone(&destination.retentions),
+            is_dry_run: options.dry_run,
             group,
             source_hash,
             cut: cut(source.clone(), range, range != whole, destination),
@@ -194,6 +200,11 @@ impl Job {
         self.relabeling.external_labels(&self.blocks[0].meta)
     }
 
+    /// Returns the external labels of the imported series, including the labels of a source server.
+    pub(super) fn all_labels(&self) -> BTreeMap<String, String> {
+        self.external_labels().into_iter().chain(self.server_labels.clone()).collect()
+    }
+
     /// Returns whether the samples of one job can affect the gaps that the other job fills.
     fn is_near(&self, other: &Self) -> bool {
         let TimeRange { start, end } = self.range;
@@ -232,6 +243,8 @@ mod tests {
             resolution: Resolution::Raw,
             range: TimeRange::new(day * DAY_MS, (day + 1) * DAY_MS),
             relabeling: Arc::new(Relabeling::new(&ImportOptions::default(), Default::default())),
+            retentions: Arc::default(),
+            is_dry_run: false,
             group: 0,
             source_hash: 0,
             cut: CutKey { partition: CutKey::IMPORT_PARTITION, window_end: 0, cut: 0 },

@@ -5,7 +5,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use varve_model::Labels;
+use varve_model::shell::quote;
 use xxhash_rust::xxh3::xxh3_64;
+
+use super::same_samples::Pair;
 
 /// Maximum number of metric names in a sample.
 const MAX_NAMES: usize = 256;
@@ -13,13 +16,15 @@ const MAX_NAMES: usize = 256;
 const MAX_SERIES_PER_NAME: usize = 8;
 /// Maximum number of differences that are recorded per series.
 const MAX_DIFFERENCES: usize = 64;
-/// Maximum number of alternatives in a warning.
+/// Maximum number of alternatives in a refusal.
 const MAX_SUGGESTIONS: usize = 3;
 
 /// A bounded sample of imported series, and the result of comparing it with live series.
 pub(super) struct LabelSample {
     /// The names of the external labels that the import adds.
     external: BTreeSet<String>,
+    /// The external labels of the source's other servers, without replica labels.
+    other_servers: BTreeSet<BTreeMap<String, String>>,
     /// The sampled metrics, by [`rank`].
     metrics: BTreeMap<u64, SampledMetric>,
 }
@@ -35,6 +40,9 @@ struct SampledSeries {
     is_live: bool,
     /// For each similar live series, the flag changes that would remove the difference.
     fixes: BTreeSet<String>,
+    /// The live series with another value of an external label, by their flag changes. They usually
+    /// come from other servers.
+    other_values: BTreeMap<String, Labels>,
 }
 
 /// Returns the priority of a metric name. The sample keeps the lowest values. Every target has an
@@ -44,8 +52,11 @@ fn rank(name: &str) -> u64 {
 }
 
 impl LabelSample {
-    pub(super) fn new(external: BTreeSet<String>) -> Self {
-        Self { external, metrics: BTreeMap::new() }
+    pub(super) fn new(
+        external: BTreeSet<String>,
+        other_servers: BTreeSet<BTreeMap<String, String>>,
+    ) -> Self {
+        Self { external, other_servers, metrics: BTreeMap::new() }
     }
 
     /// Offers an imported series to the sample.
@@ -54,7 +65,8 @@ impl LabelSample {
         let new = || SampledMetric { name: name.to_owned(), series: Vec::new() };
         let metric = self.metrics.entry(rank(name)).or_insert_with(new);
         if metric.series.len() < MAX_SERIES_PER_NAME {
-            metric.series.push(SampledSeries { labels, is_live: false, fixes: BTreeSet::new() });
+            let (fixes, other_values) = Default::default();
+            metric.series.push(SampledSeries { labels, is_live: false, fixes, other_values });
         }
         if self.metrics.len() > MAX_NAMES {
             self.metrics.pop_last();
@@ -84,40 +96,98 @@ impl LabelSample {
             .then(|| external.map(|(n, v)| (n.to_owned(), v.to_owned())).collect())
     }
 
+    /// Returns whether `other` is the `sampled` series of another server of the source.
+    pub(super) fn is_of_other_server(&self, sampled: &Labels, other: &Labels) -> bool {
+        self.external_labels_for(sampled, other).is_some_and(|mut labels| {
+            labels.retain(|name, _| !name.contains("replica"));
+            self.other_servers.contains(&labels)
+        })
+    }
+
     /// Compares the sampled series with one live series.
     pub(super) fn compare(&mut self, live: &Labels) {
-        let Some(metric) = self.metrics.get_mut(&rank(live.metric_name())) else { return };
+        let rank = rank(live.metric_name());
+        let Some(mut metric) = self.metrics.remove(&rank) else { return };
         for series in &mut metric.series {
             if series.labels == *live {
                 series.is_live = true;
-            } else if series.fixes.len() < MAX_DIFFERENCES {
-                series.fixes.extend(fix(&series.labels, live, &self.external));
+            } else if differs_only_in(&series.labels, live, &self.external) {
+                let is_spelling = |(name, value): (&str, &str)| {
+                    let other = live.get(name);
+                    other.is_empty()
+                        || name.contains("replica")
+                        || letters(value).eq(letters(other))
+                };
+                if series.labels.iter().all(is_spelling)
+                    && !self.is_of_other_server(&series.labels, live)
+                {
+                    if series.fixes.len() < MAX_DIFFERENCES {
+                        series.fixes.insert(flags(&series.labels, live));
+                    }
+                } else if series.other_values.len() < MAX_DIFFERENCES
+                    && !self.is_of_other_server(&series.labels, live)
+                {
+                    series.other_values.insert(flags(&series.labels, live), live.clone());
+                }
             }
         }
+        self.metrics.insert(rank, metric);
     }
 
-    /// Returns a warning, unless most sampled series that have a live counterpart match it exactly.
-    pub(super) fn warning(&self) -> Option<String> {
-        let all = || self.metrics.values().flat_map(|metric| &metric.series);
-        let differing = || all().filter(|series| !series.is_live && !series.fixes.is_empty());
-        let example = &differing().next()?.labels;
-        if differing().count() < all().filter(|series| series.is_live).count() {
-            return None;
-        }
+    fn sampled(&self) -> impl Iterator<Item = &SampledSeries> {
+        self.metrics.values().flat_map(|metric| &metric.series)
+    }
+
+    /// Returns all sampled series.
+    pub(super) fn all(&self) -> impl Iterator<Item = &Labels> {
+        self.sampled().map(|series| &series.labels)
+    }
+
+    /// Returns whether most sampled series are live.
+    pub(super) fn is_live(&self) -> bool {
+        2 * self.sampled().filter(|series| series.is_live).count() > self.sampled().count()
+    }
+
+    /// Returns the series that are not live and pass `has_counterpart`, unless more series are live.
+    fn differing(&self, has_counterpart: impl Fn(&SampledSeries) -> bool) -> Vec<&SampledSeries> {
+        let (live, mut others): (Vec<_>, Vec<_>) =
+            self.sampled().partition(|series| series.is_live);
+        others.retain(|series| has_counterpart(series));
+        if others.len() < live.len() { Vec::new() } else { others }
+    }
+
+    /// Returns an example and the flags that make it live, if the live series have more or fewer
+    /// external labels, or spell a value differently.
+    pub(super) fn fix(&self) -> Option<(Labels, String)> {
+        let differing = self.differing(|series| !series.fixes.is_empty());
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-        for fix in differing().flat_map(|series| &series.fixes) {
+        for fix in differing.iter().flat_map(|series| &series.fixes) {
             *counts.entry(fix).or_default() += 1;
         }
         let mut fixes: Vec<&str> = counts.keys().copied().collect();
         fixes.sort_by_key(|fix| Reverse(counts[fix]));
         fixes.truncate(MAX_SUGGESTIONS);
-        Some(format!(
-            "imported series such as {example} differ from live series only by external labels. \
-             If both come from the same server, queries such as sum() will count them twice. To \
-             make the labels equal, use {}",
-            fixes.join(" or ")
-        ))
+        Some((differing.first()?.labels.clone(), fixes.join(" or ")))
     }
+
+    /// Returns the live series with other values of the external labels, grouped by the flags that
+    /// would give the sampled series these values.
+    pub(super) fn pairs_with_other_values(&self) -> Vec<Pair> {
+        let differing = self.differing(|series| !series.other_values.is_empty());
+        let pairs = differing.into_iter().flat_map(|series| {
+            series.other_values.iter().map(|(flags, live)| Pair {
+                imported: series.labels.clone(),
+                stored: live.clone(),
+                group: flags.clone(),
+            })
+        });
+        pairs.collect()
+    }
+}
+
+/// Returns the letters and digits of a value, in lowercase.
+fn letters(value: &str) -> impl Iterator<Item = char> {
+    value.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase)
 }
 
 /// Returns whether `other` has all labels of `imported`, apart from the `external` labels.
@@ -125,17 +195,14 @@ fn differs_only_in(imported: &Labels, other: &Labels, external: &BTreeSet<String
     imported.iter().all(|(name, value)| other.get(name) == value || external.contains(name))
 }
 
-/// Returns the flags that give `imported` the labels of `live`. Returns `None` if `imported` has a
-/// label that is not external and that `live` lacks.
-fn fix(imported: &Labels, live: &Labels, external: &BTreeSet<String>) -> Option<String> {
-    if !differs_only_in(imported, live, external) {
-        return None;
-    }
+/// Returns the flags that give `imported` the labels of `live`.
+fn flags(imported: &Labels, live: &Labels) -> String {
     let missing = live.iter().filter(|(name, value)| imported.get(name) != *value);
-    let added = missing.map(|(name, value)| format!("--external-label {name}={value}"));
+    let added =
+        missing.map(|(name, value)| format!("--external-label {}={}", quote(name), quote(value)));
     let dropped = imported.iter().filter(|(name, _)| live.get(name).is_empty());
-    let dropped = dropped.map(|(name, _)| format!("--replica-label {name}"));
-    Some(added.chain(dropped).collect::<Vec<_>>().join(" "))
+    let dropped = dropped.map(|(name, _)| format!("--replica-label {}", quote(name)));
+    added.chain(dropped).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]
@@ -149,10 +216,14 @@ mod tests {
             let pairs = text.split(',').filter_map(|pair| pair.split_once('='));
             Labels::from_pairs(pairs.chain([("__name__", "m")])).expect("valid labels")
         };
-        let mut sample = LabelSample::new(["cluster", "replica"].map(str::to_owned).into());
+        let other_server = BTreeMap::from([("cluster".to_owned(), "other".to_owned())]);
+        let mut sample = LabelSample::new(
+            ["cluster", "replica"].map(str::to_owned).into(),
+            [other_server].into(),
+        );
         imported.iter().map(labels).for_each(|series| sample.add(series));
         live.iter().map(labels).for_each(|series| sample.compare(&series));
-        Some(sample.warning()?.rsplit_once(", use ")?.1.to_owned())
+        Some(sample.fix()?.1)
     }
 
     #[test]
@@ -163,6 +234,7 @@ mod tests {
                 "job=a,cluster=c,zone=z",
                 "--external-label cluster=c --external-label zone=z",
             ),
+            ("job=a", "job=a,cluster=a b", "--external-label cluster='a b'"),
             ("job=a,replica=0", "job=a", "--replica-label replica"),
             ("job=a,cluster=eu1", "job=a,cluster=eu-1", "--external-label cluster=eu-1"),
         ] {
@@ -174,6 +246,8 @@ mod tests {
     fn equal_and_unrelated_series_are_not_reported() {
         assert_eq!(suggestion(&["job=a"], &["job=b,cluster=c"]), None);
         assert_eq!(suggestion(&["job=a,cluster=c"], &["job=a,cluster=d", "job=a,cluster=c"]), None);
+        assert_eq!(suggestion(&["job=a,cluster=c"], &["job=a,cluster=d,zone=z"]), None);
+        assert_eq!(suggestion(&["job=a"], &["job=a,cluster=other"]), None);
         // One target has gained a label.
         let live = ["job=a", "job=b", "job=c,team=t"];
         assert_eq!(suggestion(&["job=a", "job=b", "job=c"], &live), None);
@@ -181,7 +255,7 @@ mod tests {
 
     #[test]
     fn sample_is_bounded_and_keeps_up() {
-        let mut sample = LabelSample::new(BTreeSet::new());
+        let mut sample = LabelSample::new(BTreeSet::new(), BTreeSet::new());
         for name in (0..5_000).map(|n| format!("m{n}")).chain(["up".to_owned()]) {
             sample.add(Labels::from_pairs([("__name__", name)]).expect("valid labels"));
         }

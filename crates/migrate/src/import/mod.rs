@@ -2,9 +2,9 @@
 //! Varve's bucket.
 //!
 //! ```text
-//! find ─▶ plan ─▶ for each job:  read ─▶ sort ─▶ fill gaps ─▶ one block per day ─▶ commit
-//!                                                    ▲
-//!                                    stored samples, from ingesters and blocks
+//! find ─▶ plan ─▶ check ─▶ for each job:  read ─▶ sort ─▶ fill gaps ─▶ one block per day ─▶ commit
+//!                                                             ▲
+//!                                             stored samples, from ingesters and blocks
 //! ```
 //!
 //! Downsampled blocks become one imported rollup per job instead (`downsampled.rs`).
@@ -16,6 +16,8 @@
 //!
 //! Each run has an ID, which its blocks record. `undo.rs` finds the blocks by this ID.
 
+mod checks;
+mod consequence;
 mod deleted;
 mod downsampled;
 mod earlier_imports;
@@ -23,6 +25,7 @@ mod find;
 pub(crate) mod gaps;
 mod job;
 mod label_sample;
+mod limits;
 mod merges;
 mod options;
 mod origins;
@@ -32,36 +35,40 @@ mod plan;
 mod progress;
 mod read;
 mod relabel;
+mod remote_write;
+mod same_samples;
+mod series_scan;
 mod server;
 mod source;
 pub(crate) mod stored;
 mod streams;
 pub(crate) mod undo;
 mod victoria;
-mod warnings;
 mod write;
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, LocalBoxFuture};
 use futures::stream::{FuturesUnordered, StreamExt};
 use ulid::Ulid;
 use varve_bucket::Catalog;
 use varve_model::{Error, Labels, TenantId, TimeRange};
 use varve_runtime::{Clock, SystemClock, random_bytes, random_fraction, spawn_blocking};
 
+pub use self::consequence::Consequence;
 use self::deleted::PastDeletions;
 pub use self::find::SourceBlock;
 use self::job::Destination;
 pub use self::job::Job;
+pub use self::limits::{ExceededLimit, Retention, TenantLimits};
 pub use self::options::{ImportOptions, JOB_MEMORY};
 use self::origins::Origins;
 pub use self::plan::{Plan, PlannedStream, SkippedBlock};
 use self::progress::Progress;
 use self::read::MAX_TIME;
-pub use self::relabel::LabelLimits;
 use self::relabel::Relabeling;
+pub use self::remote_write::RemoteWriteChoice;
 pub use self::server::Server;
 pub use self::source::Source;
 use self::streams::Stream;
@@ -70,6 +77,9 @@ use crate::{Ingesters, MigrateError, Scratch};
 
 /// A function that fails if samples must not be imported into a tenant.
 pub type TenantCheck = Box<dyn Fn(TenantId) -> BoxFuture<'static, Result<(), Error>> + Send + Sync>;
+
+/// A function that returns the limits of a tenant.
+pub type LimitsFn<'a> = &'a dyn Fn(TenantId) -> LocalBoxFuture<'a, Result<TenantLimits, Error>>;
 
 /// An import. It writes directly to the bucket and is safe to run whether or not Varve is running.
 pub struct Import {
@@ -152,20 +162,30 @@ impl Import {
         format!("varve tools undo-import {} {}", ids.join(" "), self.bucket_flag)
     }
 
-    /// Reads the `meta.json` of each source block and groups the blocks into jobs.
-    /// `limits` returns the limits of a tenant.
+    /// Reads the `meta.json` of each source block and groups the blocks into jobs. The jobs may run
+    /// only if the plan has no refusals after [`Self::check`].
     ///
     /// # Errors
     /// Fails if the source cannot be read or contains no blocks, or if the bucket is unavailable.
-    pub async fn plan(&self, limits: impl Fn(&TenantId) -> LabelLimits) -> Result<Plan> {
-        let (dirs, mut plan) =
-            (self.source.blocks(self.options.tenant.as_ref()).await?, Plan::default());
+    pub async fn plan(&self, limits: LimitsFn<'_>) -> Result<Plan> {
+        let dirs = self.source.blocks(self.options.tenant.as_ref()).await?;
+        let mut plan = Plan { accepted: self.options.accepted.clone(), ..Plan::default() };
+        if let Source::Server(server) = &self.source {
+            server.describe_relabeling(&mut plan);
+        }
         let streams = streams::select(dirs, &self.options, &mut plan);
         let mut destinations = HashMap::new();
         for stream @ Stream { tenant, .. } in &streams {
             if !destinations.contains_key(tenant) {
-                let destination = self.destination(stream, limits(tenant)).await?;
-                plan.warnings.extend(self.check_source_tenants(&destination).await?);
+                let limits = limits(tenant.clone()).await.map_err(MigrateError::Tenant)?;
+                if let rules @ 1.. = limits.write_relabel_configs.len() {
+                    plan.notes.push(format!(
+                        "applying {rules} write_relabel_configs of tenant {tenant}; to import the \
+                         series that they drop, remove the rules and repeat the import with --reimport"
+                    ));
+                }
+                let destination = self.destination(stream, limits).await?;
+                self.check_source_tenants(&destination, &mut plan).await?;
                 destinations.insert(tenant.clone(), destination);
             }
         }
@@ -173,8 +193,7 @@ impl Import {
         plan.add_streams(&streams, &added, &self.options, &destinations);
         for of_tenant in streams.chunk_by(|a, b| a.tenant == b.tenant) {
             let destination = &destinations[&of_tenant[0].tenant];
-            let warnings = self.check_other_sources(destination, of_tenant, &plan.streams).await?;
-            plan.warnings.extend(warnings);
+            self.find_other_sources(destination, of_tenant, &mut plan).await?;
         }
         for jobs in plan.jobs.chunk_by(|a, b| a.tenant == b.tenant) {
             plan.refusals.extend(self.check_earlier_imports(jobs).await?);
@@ -185,11 +204,12 @@ impl Import {
     async fn destination(
         &self,
         Stream { tenant, source_tenant, .. }: &Stream,
-        limits: LabelLimits,
+        limits: TenantLimits,
     ) -> Result<Destination> {
         Ok(Destination {
             tenant: tenant.clone(),
             source_tenant: source_tenant.clone(),
+            retentions: limits.retentions.as_slice().into(),
             relabeling: Arc::new(Relabeling::new(&self.options, limits)),
             undone: self.catalog.undo_records(tenant).await?,
             restored: match self.options.restore_deleted {
@@ -232,11 +252,11 @@ impl Import {
         self.progress.share()
     }
 
-    /// Returns warnings about the data that the jobs have read.
-    pub fn source_warnings(&self) -> Vec<String> {
+    /// Returns notes about the data that the jobs have read.
+    pub fn source_notes(&self) -> Vec<String> {
         match &self.source {
             Source::Blocks(_) => Vec::new(),
-            Source::Server(server) => server.warnings(),
+            Source::Server(server) => server.notes(),
         }
     }
 

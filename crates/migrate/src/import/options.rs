@@ -1,8 +1,10 @@
 //! The options of an import.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use varve_model::{Matcher, TenantId, TimeRange};
+
+use super::{Consequence, RemoteWriteChoice};
 
 /// Options for an [`Import`](super::Import).
 #[derive(Clone, Debug)]
@@ -36,6 +38,12 @@ pub struct ImportOptions {
     pub restore_deleted: bool,
     /// Whether blocks that an earlier import has committed are read again.
     pub reimport: bool,
+    /// The `remote_write` entry of a running Prometheus whose relabeling applies.
+    pub remote_write: RemoteWriteChoice,
+    /// The header that names the tenant of a write, in addition to the standard headers.
+    pub tenant_header: String,
+    /// The consequences for which a plan is not refused.
+    pub accepted: BTreeSet<Consequence>,
     /// Number of concurrent jobs; 0 is treated as 1. See [`JOB_MEMORY`].
     pub jobs: usize,
     /// Whether to count the samples that would be imported, without writing to the bucket.
@@ -61,6 +69,9 @@ impl Default for ImportOptions {
             replica_labels: Vec::new(),
             restore_deleted: false,
             reimport: false,
+            remote_write: RemoteWriteChoice::default(),
+            tenant_header: String::new(),
+            accepted: BTreeSet::new(),
             jobs: 1,
             dry_run: false,
         }

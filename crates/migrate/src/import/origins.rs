@@ -84,6 +84,11 @@ impl Origins {
         &others - &known
     }
 
+    /// Returns the imports that have recorded `labels`.
+    pub(super) fn with_labels(&self, labels: &BTreeMap<String, String>) -> BTreeSet<Ulid> {
+        self.of_other_sources(labels, |_| false)
+    }
+
     /// Returns the records of the imports that have given `blocks` other labels than `labels`.
     pub(super) fn with_other_labels(
         &self,

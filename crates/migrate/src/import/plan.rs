@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use varve_model::rollup::Resolution;
-use varve_model::{Labels, TenantId, TimeRanges};
+use varve_model::{Labels, TenantId, TimeRange, TimeRanges};
 
+use super::earlier_imports::OtherSource;
 use super::job::{self, Destination, Job};
 use super::periods::{self, Part};
+use super::relabel::public_labels;
 use super::streams::Stream;
-use super::{ImportOptions, merges};
+use super::{Consequence, ImportOptions, merges};
 
 /// A source block that is not imported.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,12 +50,18 @@ pub struct Plan {
     pub jobs: Vec<Job>,
     /// The blocks that will not be imported.
     pub skipped: Vec<SkippedBlock>,
-    /// Possible mistakes in the options.
-    pub warnings: Vec<String>,
-    /// The reasons why the jobs must not run: they would merge different data or omit a period.
+    /// Facts about the import that need no action, and the consequences that the user has accepted.
+    pub notes: Vec<String>,
+    /// The reasons why the jobs must not run: they would double, merge, drop or leak data.
     pub refusals: Vec<String>,
+    pub(super) accepted: BTreeSet<Consequence>,
+    /// The times of each set of external labels in the source, including unselected blocks. The sets
+    /// lack the tenant label.
+    pub(super) source_streams: BTreeMap<BTreeMap<String, String>, Vec<TimeRange>>,
+    /// The planned label sets that an earlier import has given to another source.
+    pub(super) other_sources: Vec<OtherSource>,
     /// The names of the external labels in the source, including the labels of skipped blocks.
-    pub source_label_names: BTreeSet<String>,
+    pub(super) source_label_names: BTreeSet<String>,
 }
 
 impl Plan {
@@ -125,6 +133,41 @@ impl Plan {
         if !self.refusals.contains(&reason) {
             self.refusals.push(reason);
         }
+    }
+
+    /// Refuses the plan for `reason`, unless the user has accepted its `consequence`.
+    pub(super) fn object(&mut self, consequence: Consequence, reason: String) {
+        if !self.accepted.contains(&consequence) {
+            return self.refuse(format!("{reason}. {}", consequence.acceptance()));
+        }
+        let note = format!("accepted: {reason}");
+        if !self.notes.contains(&note) {
+            self.notes.push(note);
+        }
+    }
+
+    /// Returns the external labels that identify the source's other servers than the server of
+    /// `stream`, with and without the labels of the options. The sets lack replica labels.
+    pub(super) fn other_servers(
+        &self,
+        stream: &[Job],
+        options: &ImportOptions,
+    ) -> BTreeSet<BTreeMap<String, String>> {
+        let variants = |labels: BTreeMap<String, String>| {
+            let extended =
+                labels.clone().into_iter().chain(options.external_labels.clone()).collect();
+            [labels, extended].map(|mut labels| {
+                labels.retain(|name, _| {
+                    !name.contains("replica") && !stream[0].relabeling.drops(name)
+                });
+                labels
+            })
+        };
+        let blocks = stream.iter().flat_map(|job| &job.blocks);
+        let own =
+            blocks.flat_map(|block| variants(public_labels(&block.meta).map(owned).collect()));
+        &BTreeSet::from_iter(self.source_streams.keys().cloned().flat_map(variants))
+            - &own.collect()
     }
 }
 

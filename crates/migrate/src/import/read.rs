@@ -13,7 +13,7 @@ use varve_tsdb::block::BlockSeries;
 use super::job::day_end;
 use super::progress::JobProgress;
 use super::server::encode;
-use super::{Import, Job};
+use super::{Import, Job, SourceBlock};
 use crate::MigrateError;
 use crate::error::Result;
 use crate::sorter::{Fragment, Sorter};
@@ -65,11 +65,10 @@ impl Import {
         for block in &job.blocks {
             let mut add = |series: BlockSeries| {
                 progress.add_chunks(series.chunks.len());
-                let (labels, replica) = job.relabeling.apply(&series.labels, &block.meta);
-                if !self.source.selects(&self.options.selectors, &labels) {
+                let Some((labels, replica)) = self.imported_labels(job, block, &series.labels)
+                else {
                     return Ok(());
-                }
-                let Some(labels) = job.relabeling.apply_rules(labels) else { return Ok(()) };
+                };
                 let (replica, series) = (read.replica(replica), BlockSeries { labels, ..series });
                 match job.resolution {
                     Resolution::Raw => read.add_raw(series, replica, self.options.range),
@@ -84,6 +83,31 @@ impl Import {
             })?;
         }
         Ok(read)
+    }
+
+    /// Returns the final labels and the replica of a series of `block`, unless the import omits it.
+    pub(super) fn imported_labels(
+        &self,
+        job: &Job,
+        block: &SourceBlock,
+        labels: &Labels,
+    ) -> Option<(Labels, String)> {
+        let (labels, replica) = job.relabeling.apply(labels, &block.meta);
+        let labels = self.source.selects(&self.options.selectors, &labels).then_some(labels)?;
+        Some((job.relabeling.apply_rules(labels)?, replica))
+    }
+}
+
+impl SeriesSet {
+    /// Returns a set for which the blocks of every source are read.
+    pub(super) fn of<'a>(series: impl Iterator<Item = &'a Labels>) -> Self {
+        let (hashes, names): (BTreeSet<u64>, BTreeSet<String>) =
+            series.map(|labels| (labels.hash64(), labels.metric_name().to_owned())).unzip();
+        Self {
+            hashes: hashes.into_iter().collect(),
+            names: Vec::from_iter(names),
+            has_replicas: true,
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use varve_model::Labels;
 use varve_relabel::{Rule, relabel};
 use varve_tsdb::block::BlockMeta;
 
-use super::ImportOptions;
+use super::{ImportOptions, TenantLimits};
 
 /// The label changes for the series of one tenant.
 #[derive(Clone, Debug)]
@@ -18,20 +18,14 @@ pub(super) struct Relabeling {
     rules: Vec<Rule>,
 }
 
-/// The limits of a tenant that determine the labels of its series.
-#[derive(Clone, Debug, Default)]
-pub struct LabelLimits {
-    /// The replica labels, which remote write drops.
-    pub ha_replica_labels: Vec<String>,
-    /// The rules that remote write applies afterward.
-    pub write_relabel_configs: Vec<Rule>,
-}
-
 impl Relabeling {
     /// Combines the options with the tenant's limits.
-    pub(super) fn new(options: &ImportOptions, limits: LabelLimits) -> Self {
-        let LabelLimits { ha_replica_labels: mut replica_labels, write_relabel_configs: rules } =
-            limits;
+    pub(super) fn new(options: &ImportOptions, limits: TenantLimits) -> Self {
+        let TenantLimits {
+            ha_replica_labels: mut replica_labels,
+            write_relabel_configs: rules,
+            ..
+        } = limits;
         replica_labels.extend(options.replica_labels.iter().cloned());
         Self { external_labels: options.external_labels.clone(), replica_labels, rules }
     }
@@ -83,17 +77,18 @@ impl Relabeling {
         (builder.build(), replica)
     }
 
-    /// Returns an external label of `block` that replaces a different value in `labels`.
+    /// Returns the labels with which a series would be stored, or `None` if the rules drop it.
+    pub(super) fn stored_labels(&self, labels: &Labels, block: &BlockMeta) -> Option<Labels> {
+        self.apply_rules(self.apply(labels, block).0)
+    }
+
+    /// Returns the external labels of `block` that replace the labels of its series.
     pub(super) fn overriding<'a>(
         &self,
-        labels: &Labels,
         block: &'a BlockMeta,
-    ) -> Option<(&'a str, &'a str)> {
-        public_labels(block).find(|(name, value)| {
-            !["", value].contains(&labels.get(name))
-                && !self.drops(name)
-                && !self.external_labels.contains_key(*name)
-        })
+    ) -> impl Iterator<Item = (&'a str, &'a str)> {
+        public_labels(block)
+            .filter(|(name, _)| !self.drops(name) && !self.external_labels.contains_key(*name))
     }
 
     /// Returns the names of the replica labels.
@@ -132,9 +127,9 @@ mod tests {
         let options = ImportOptions { external_labels: map(option), ..ImportOptions::default() };
         let relabeling = Relabeling::new(
             &options,
-            LabelLimits {
+            TenantLimits {
                 ha_replica_labels: vec!["__replica__".to_owned()],
-                ..LabelLimits::default()
+                ..TenantLimits::default()
             },
         );
         relabeling.apply(&labels(series), &BlockMeta { thanos, ..BlockMeta::default() })

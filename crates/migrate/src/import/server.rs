@@ -1,19 +1,23 @@
 //! Reads an import from a running server: Prometheus by remote read, or VictoriaMetrics by its
 //! export API.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use serde_json::Value;
 use varve_federation::ExternalLabels;
-use varve_model::{DAY_MS, Labels, METRIC_NAME, MatchOp, Matcher, Series, TimeRange, WINDOW_MS};
+use varve_model::{
+    DAY_MS, Labels, METRIC_NAME, MatchOp, Matcher, Series, TenantId, TimeRange, WINDOW_MS,
+};
+use varve_relabel::{Rule, relabel};
 use varve_tsdb::block::{BlockError, BlockMeta, BlockSeries, Compaction};
 use varve_tsdb::{StartTimestamps, chunks};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::SourceBlock;
 use super::find::BlockDir;
+use super::remote_write::{self, Entry};
 use super::victoria::VictoriaMetrics;
+use super::{ImportOptions, Plan, RemoteWriteChoice, SourceBlock};
 use crate::endpoint::READ_TIMEOUT;
 use crate::error::Result;
 use crate::table::utc;
@@ -32,6 +36,9 @@ pub struct Server {
     run_id: String,
     /// The labels that the server adds to its series, or `None` if it does not report them.
     pub(super) external_labels: Option<Labels>,
+    /// The name and the rules of each `remote_write` entry that applies, or the reason why the entries
+    /// are unknown.
+    relabeling: Result<Vec<(String, Vec<Rule>)>, String>,
     /// The client of the export API, or `None` for a server with remote read.
     victoria: Option<VictoriaMetrics>,
 }
@@ -41,22 +48,65 @@ impl Server {
     /// committed are not read again.
     ///
     /// # Errors
-    /// Fails if the server is unreachable or rejects the credentials, or if `range` is too long.
+    /// Fails if the server is unreachable or rejects the credentials, or if the time range is too long.
     pub async fn connect(
         endpoint: Endpoint,
-        range: TimeRange,
-        selectors: Vec<Vec<Matcher>>,
+        options: &ImportOptions,
         run_id: String,
     ) -> Result<Self> {
+        let (range, selectors) = (options.range, options.selectors.clone());
         if range.end.saturating_sub(range.start) > MAX_RANGE_MS {
             return Err(failure(&endpoint, "--start and --end must be at most 60 years apart"));
         }
         let victoria = VictoriaMetrics::detect(&endpoint).await?;
-        let external_labels = match victoria {
-            Some(_) => Some(Labels::empty()),
-            None => external_labels(&endpoint).await,
+        let yaml = match victoria {
+            Some(_) => Some(String::new()),
+            None => status(&endpoint, "config", "yaml").await,
         };
-        Ok(Self { endpoint, range, selectors, run_id, external_labels, victoria })
+        let external = yaml.as_deref().and_then(|yaml| ExternalLabels::from_config(yaml).ok());
+        let relabeling = relabeling(&endpoint, yaml, options).await;
+        let external_labels = external.map(|external| {
+            // The rules can change the external labels.
+            let up = external.labels().builder().set(METRIC_NAME, "up").build();
+            let sent = relabeling.iter().flatten().find_map(|(_, rules)| relabel(&up, rules));
+            sent.unwrap_or(up).filter(|name| name != METRIC_NAME)
+        });
+        Ok(Self { endpoint, range, selectors, run_id, external_labels, relabeling, victoria })
+    }
+
+    /// Adds the `remote_write` entries that apply to `plan`, or refuses it if they are unknown.
+    pub(super) fn describe_relabeling(&self, plan: &mut Plan) {
+        let entries = match &self.relabeling {
+            Ok(entries) => entries,
+            Err(reason) => return plan.refuse(reason.clone()),
+        };
+        plan.notes.extend(entries.iter().map(|(name, rules)| {
+            format!(
+                "applying {} write_relabel_configs of the remote_write entry {name}",
+                rules.len()
+            )
+        }));
+    }
+
+    /// Fails if the server has selected series that Varve cannot store.
+    pub(super) async fn check_names(&self) -> Result<()> {
+        let Some(victoria) = &self.victoria else { return Ok(()) };
+        for matchers in &self.selectors {
+            victoria.check_names(&self.endpoint, matchers, self.range).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the label sets with which the server sends a series.
+    fn as_sent(&self, labels: &Labels) -> BTreeSet<Labels> {
+        match self.relabeling.as_deref() {
+            Ok([]) | Err(_) => BTreeSet::from([labels.clone()]),
+            Ok(entries) => {
+                let sent = entries.iter().filter_map(|(_, rules)| relabel(labels, rules));
+                // Varve refuses a write of a series without a name.
+                sent.filter(|labels| !labels.metric_name().is_empty()).collect()
+            }
+        }
     }
 
     /// Returns one block for each period that is read with one request. The blocks cover whole days,
@@ -77,7 +127,7 @@ impl Server {
         (whole.start..whole.end).step_by(length as usize).map(block).collect()
     }
 
-    /// Passes the series with samples in `range` to `visit`.
+    /// Passes the series with samples in `range` to `visit`, with the labels that the server sends.
     pub(super) async fn read(
         &self,
         range: TimeRange,
@@ -94,7 +144,13 @@ impl Server {
                 if at + 1 < self.selectors.len() {
                     visited.push(series.labels.clone());
                 }
-                visit(encode(series)?)
+                let mut sent = self.as_sent(&series.labels);
+                let Some(labels) = sent.pop_last() else { return Ok(()) };
+                let BlockSeries { chunks, .. } = encode(series)?;
+                for labels in sent {
+                    visit(BlockSeries { labels, chunks: chunks.clone(), deleted: Vec::new() })?;
+                }
+                visit(BlockSeries { labels, chunks, deleted: Vec::new() })
             };
             self.select(matchers, range, &mut visit_new).await?;
             earlier.extend(visited);
@@ -122,18 +178,42 @@ impl Server {
         response.map_err(failed)?.try_for_each(|series| visit(series.map_err(failed)?))
     }
 
-    /// Returns warnings about the data that has been read.
-    pub(super) fn warnings(&self) -> Vec<String> {
-        self.victoria.iter().flat_map(VictoriaMetrics::warnings).collect()
+    /// Returns notes about the data that has been read.
+    pub(super) fn notes(&self) -> Vec<String> {
+        self.victoria.iter().filter_map(VictoriaMetrics::note).collect()
     }
 }
 
-/// Returns the external labels in the server's configuration. A proxy may not forward the request.
-async fn external_labels(endpoint: &Endpoint) -> Option<Labels> {
-    let request = endpoint.client.get(endpoint.api("status/config")).timeout(CONFIG_TIMEOUT);
-    let response: Value = request.send().await.ok()?.json().await.ok()?;
-    let external = ExternalLabels::from_config(response["data"]["yaml"].as_str()?).ok()?;
-    Some(external.labels().clone())
+/// Returns a field of the route `status/{route}`. A proxy may not forward the request.
+async fn status(endpoint: &Endpoint, route: &str, field: &str) -> Option<String> {
+    let request = endpoint.client.get(endpoint.api(&format!("status/{route}")));
+    let response: Value = request.timeout(CONFIG_TIMEOUT).send().await.ok()?.json().await.ok()?;
+    response["data"][field].as_str().map(str::to_owned)
+}
+
+/// Returns the name and the rules of each `remote_write` entry in `yaml` that applies.
+async fn relabeling(
+    endpoint: &Endpoint,
+    yaml: Option<String>,
+    options: &ImportOptions,
+) -> Result<Vec<(String, Vec<Rule>)>, String> {
+    if matches!(options.remote_write, RemoteWriteChoice::Ignored) {
+        return Ok(Vec::new());
+    }
+    let Some(yaml) = yaml else {
+        // Varve and Mimir report their name, and do not send samples.
+        return status(endpoint, "buildinfo", "application").await.map(|_| Vec::new()).ok_or_else(|| {
+            "failed to read the remote_write entries from /api/v1/status/config, so the import could \
+             add series that the server does not send. Allow that request, or pass \
+             --ignore-remote-write"
+                .to_owned()
+        });
+    };
+    let tenant = options.destination_tenant.as_ref().or(options.tenant.as_ref());
+    let tenant = tenant.cloned().unwrap_or_else(TenantId::anonymous);
+    let target = (&tenant, options.tenant_header.as_str());
+    let entries = remote_write::select(&yaml, &options.remote_write, target).await?;
+    entries.iter().map(|entry: &Entry| Ok((entry.label(), entry.rules()?))).collect()
 }
 
 /// Returns the error for a failed request.

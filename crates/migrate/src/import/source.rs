@@ -3,13 +3,14 @@
 use std::fmt;
 
 use tokio::runtime::Handle;
+use varve_model::shell::quote;
 use varve_model::{Labels, Matcher, TenantId, TimeRange};
 use varve_tsdb::block::{BlockReader, BlockSeries};
 
 use super::find::{BlockDir, find};
 use super::{Server, SourceBlock};
-use crate::Location;
 use crate::error::Result;
+use crate::{Location, MigrateError};
 
 /// The source of an import.
 pub enum Source {
@@ -42,6 +43,41 @@ impl Source {
             }
             Self::Server(server) => Handle::current().block_on(server.read(range, visit)),
         }
+    }
+
+    /// Passes the label sets of `block` to `visit`, until it returns false. A server returns only the
+    /// series with samples in `range`. Blocks the calling thread.
+    pub(super) fn label_sets(
+        &self,
+        block: &SourceBlock,
+        range: TimeRange,
+        visit: &mut dyn FnMut(&Labels) -> bool,
+    ) -> Result<()> {
+        let Self::Blocks(location) = self else {
+            let mut is_wanted = true;
+            return self.read(block, range, &mut |series| {
+                is_wanted = is_wanted && visit(&series.labels);
+                Ok(())
+            });
+        };
+        let files = location.block(&block.path);
+        let mut read = || -> Result<()> {
+            let reader = BlockReader::open(&*files)?;
+            for labels in reader.label_sets()? {
+                if !visit(&labels?) {
+                    break;
+                }
+            }
+            Ok(())
+        };
+        read().map_err(|error| {
+            MigrateError::Refused(vec![format!(
+                "failed to read the series of block {}: {error}; run the command again, or omit a \
+                 damaged block with --skip-block {}",
+                block.path,
+                quote(&block.meta.ulid)
+            )])
+        })
     }
 
     /// Returns whether a series that [`Self::read`] has returned matches one of `selectors`. A server

@@ -28,18 +28,32 @@ impl Import {
         dir: &Path,
     ) -> Result<Sorted> {
         let mut sorter = Sorter::new(dir, block_order);
-        let mut add = |EncodedSeries { labels, chunks }: EncodedSeries| match series
-            .hashes
-            .binary_search(&labels.hash64())
-        {
-            Ok(_) => sorter.push(Fragment { part: 0, labels, replica: 0, chunks }),
+        let add = |EncodedSeries { labels, chunks }: EncodedSeries| {
+            sorter.push(Fragment { part: 0, labels, replica: 0, chunks })
+        };
+        self.read_stored((job, series), range, Some(uploads), add).await?;
+        sorter.sorted()
+    }
+
+    /// Passes the stored chunks of `series` in `range` to `visit`. A series can come several times.
+    pub(super) async fn read_stored(
+        &self,
+        (job, series): (&Job, &SeriesSet),
+        range: TimeRange,
+        uploads: Option<&Uploads<BlockEntry>>,
+        mut visit: impl FnMut(EncodedSeries) -> Result<()>,
+    ) -> Result<()> {
+        let mut add = |one: EncodedSeries| match series.hashes.binary_search(&one.labels.hash64()) {
+            Ok(_) => visit(one),
             Err(_) => Ok(()),
         };
         // Read the ingesters first. A sample that they release in the meantime is in the catalog.
         self.ingesters.read((&job.tenant, range), &series.names, &mut add).await?;
         let snapshot = self.catalog.refresh(&job.tenant).await?;
         let mut blocks = snapshot.blocks(range).await?;
-        blocks.extend(uploads.current().await?);
+        if let Some(uploads) = uploads {
+            blocks.extend(uploads.current().await?);
+        }
         // The blocks of one server never repeat a scrape, however close their samples are. Blocks
         // from the same source therefore matter only if the source has replicas.
         blocks.retain(|block| {
@@ -53,7 +67,7 @@ impl Import {
                 batch.into_iter().try_for_each(&mut add)?;
             }
         }
-        sorter.sorted()
+        Ok(())
     }
 
     /// Returns whether `block` was written by this import, or by an earlier run on the same source.

@@ -4,12 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use varve_model::shell::quote;
 use varve_model::{TenantId, TimeRanges};
 
 use super::find::{BlockDir, MAX_SEARCHED_DIRS};
 use super::merges::names_tenants;
 use super::relabel::{is_public, public_labels};
-use super::{ImportOptions, Plan, SourceBlock, origins};
+use super::{Consequence, ImportOptions, Plan, SourceBlock, origins};
 
 /// The tenant of the requests that Thanos Receive gets without a tenant header.
 const RECEIVE_DEFAULT_TENANT: &str = "default-tenant";
@@ -51,6 +52,9 @@ pub(super) fn select(dirs: Vec<BlockDir>, options: &ImportOptions, plan: &mut Pl
     let mut streams: BTreeMap<_, (_, Vec<SourceBlock>)> = BTreeMap::new();
     let mut origins: BTreeMap<TenantId, BTreeSet<String>> = BTreeMap::new();
     for mut block in blocks {
+        let labels = public_labels(&block.meta).filter(|(name, _)| *name != options.tenant_label);
+        let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        plan.source_streams.entry(labels).or_default().push(block.range());
         let original = source_tenant(&block, options).unwrap_or_default().to_owned();
         let is_default = block.directory().is_none()
             && ["", RECEIVE_DEFAULT_TENANT].contains(&original.as_str());
@@ -175,15 +179,15 @@ fn complete_blocks(
             BlockDir::Complete(block) => blocks.push(*block),
             BlockDir::Incomplete(path) => plan
                 .skip(&path, "meta.json is missing: the block's upload or deletion did not finish"),
-            BlockDir::Nested(path) => plan.warnings.push(format!(
-                "the blocks in the directory {path} are omitted, because the source also has \
+            BlockDir::Nested(path) => plan.object(Consequence::OmittedDirectories, format!(
+                "the blocks in the directory {path} would be omitted, because the source also has \
                  blocks at a higher level; {}",
                 match path.contains('/') {
                     true => "pass that directory as the source of another import".to_owned(),
-                    false => format!("import them separately with --tenant {path}"),
+                    false => format!("import them separately with --tenant {}", quote(&path)),
                 }
             )),
-            BlockDir::Unsearched(path) => plan.warnings.push(format!(
+            BlockDir::Unsearched(path) => plan.object(Consequence::OmittedDirectories, format!(
                 "the search for omitted blocks stopped at {path}, after {MAX_SEARCHED_DIRS} \
                  directories; import any blocks in the remaining directories separately"
             )),
@@ -193,6 +197,11 @@ fn complete_blocks(
             )),
         }
     }
-    plan.warnings.extend(unmatched.iter().map(|id| format!("--skip-block {id} matches no block")));
+    for id in unmatched {
+        plan.refuse(format!(
+            "--skip-block {} matches no block; correct or remove the flag",
+            quote(id)
+        ));
+    }
     blocks
 }

@@ -2,13 +2,13 @@
 //! This module follows version 1.154.1.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use reqwest::header::CONTENT_TYPE;
 use reqwest::{Response, StatusCode};
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use varve_model::shell::quote;
 use varve_model::{
     FloatSamples, Labels, METRIC_NAME, MatchOp, Matcher, Series, TimeRange, is_stale, stale_nan,
     with_causes,
@@ -24,13 +24,12 @@ use crate::{Endpoint, MigrateError};
 const MAX_LINE_BYTES: usize = 128 << 20;
 /// The flag that an error names if a query selects too many samples. Its default is one billion.
 const SAMPLE_LIMIT_FLAG: &str = "-search.maxSamplesPerQuery";
-/// Maximum number of metric names in a warning.
+/// Maximum number of metric names in a note.
 const MAX_LISTED_NAMES: usize = 10;
 
-/// A client of the export API, which remembers the data that needs a warning.
+/// A client of the export API, which remembers the data that needs a note.
 #[derive(Default)]
 pub(super) struct VictoriaMetrics {
-    has_unnamed_series: AtomicBool,
     /// The first names of metrics with a `vmrange` label.
     vmrange_metrics: Mutex<BTreeSet<String>>,
 }
@@ -128,7 +127,7 @@ impl VictoriaMetrics {
                 }
                 if line.ends_with(b"\n") {
                     let series = parse(&line).map_err(|e| failed(format!("invalid line: {e}")))?;
-                    self.admit(series).into_iter().try_for_each(&mut *visit)?;
+                    self.admit(series, matchers)?.into_iter().try_for_each(&mut *visit)?;
                     line.clear();
                 }
             }
@@ -136,12 +135,33 @@ impl VictoriaMetrics {
         if line.is_empty() { Ok(()) } else { Err(failed("the last line is truncated".to_owned())) }
     }
 
-    /// Returns `series` if Varve can store it.
-    fn admit(&self, series: Series) -> Option<Series> {
+    /// Fails if a matching series in `range` has no metric name.
+    pub(super) async fn check_names(
+        &self,
+        endpoint: &Endpoint,
+        matchers: &[Matcher],
+        range: TimeRange,
+    ) -> Result<()> {
+        if matchers.iter().any(|matcher| matcher.name() == METRIC_NAME && !matcher.matches("")) {
+            return Ok(());
+        }
+        let unnamed = [matchers, &[Matcher::new(MatchOp::NotRegex, METRIC_NAME, ".+")?]].concat();
+        self.stream(endpoint, &unnamed, range, &mut |_| Ok(())).await
+    }
+
+    /// Returns `series` if Varve can store it. Fails otherwise, if `matchers` select it.
+    fn admit(&self, series: Series, matchers: &[Matcher]) -> Result<Option<Series>> {
         let name = series.labels.metric_name();
         if name.is_empty() {
-            self.has_unnamed_series.store(true, Ordering::Relaxed);
-            return None;
+            if !matchers.iter().all(|matcher| matcher.matches(series.labels.get(matcher.name()))) {
+                return Ok(None);
+            }
+            return Err(MigrateError::Refused(vec![format!(
+                "Varve cannot store series without a metric name, such as {}. To omit them, \
+                 require a name in each selector, as in --match {}",
+                series.labels,
+                quote(r#"{__name__=~".+"}"#)
+            )]));
         }
         if !series.labels.get("vmrange").is_empty() {
             let mut names = self.vmrange_metrics.lock().unwrap_or_else(PoisonError::into_inner);
@@ -149,24 +169,19 @@ impl VictoriaMetrics {
                 names.insert(name.to_owned());
             }
         }
-        Some(series)
+        Ok(Some(series))
     }
 
-    /// Returns warnings about the series that were exported.
-    pub(super) fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
-        if self.has_unnamed_series.load(Ordering::Relaxed) {
-            warnings.push("series without a metric name were omitted".to_owned());
-        }
+    /// Returns a note about the series that were exported.
+    pub(super) fn note(&self) -> Option<String> {
         let names = self.vmrange_metrics.lock().unwrap_or_else(PoisonError::into_inner);
-        if !names.is_empty() {
-            warnings.push(format!(
+        (!names.is_empty()).then(|| {
+            format!(
                 "histograms with vmrange buckets were imported unchanged, and histogram_quantile \
                  cannot use them. Examples: {}",
                 Vec::from_iter(names.iter().cloned()).join(", ")
-            ));
-        }
-        warnings
+            )
+        })
     }
 }
 

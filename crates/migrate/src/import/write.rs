@@ -14,7 +14,7 @@ use super::gaps::{CONTEXT_MS, new_samples};
 use super::origins::OriginRecord;
 use super::progress::JobProgress;
 use super::read::JobData;
-use super::{Counts, Import, Job, Outcome};
+use super::{Consequence, Counts, Import, Job, Outcome, SourceBlock};
 use crate::MigrateError;
 use crate::error::Result;
 
@@ -52,14 +52,22 @@ impl Import {
             counts
         };
         let blocks = runtime.block_on(uploads.finish())?;
+        // The check of the plan has found no such windows, but raw samples may have expired since.
+        if counts.partial_windows > 0
+            && !self.options.accepted.contains(&Consequence::PartialWindows)
+        {
+            return Err(MigrateError::PartialWindows(counts.partial_windows));
+        }
         if !blocks.is_empty() {
             runtime
                 .block_on((self.check_tenant)(job.tenant.clone()))
                 .map_err(MigrateError::Tenant)?;
-            // Later plans look up both the labels that the import adds, and all external labels.
-            let added = job.external_labels();
-            let all = added.clone().into_iter().chain(job.server_labels.clone()).collect();
-            for labels in BTreeSet::from([added, all]) {
+            // Later plans look up the labels that the import adds, all external labels, and replicas.
+            let of_replica = |block: &SourceBlock| self.replica_identity(job, block);
+            let replicas = job.blocks.iter().filter_map(of_replica);
+            for labels in
+                BTreeSet::from_iter(replicas.chain([job.external_labels(), job.all_labels()]))
+            {
                 runtime.block_on(OriginRecord::new(self.id, &labels).store(&self.catalog, job))?;
             }
             let change = Change::ship(job.cut, blocks);
@@ -104,11 +112,11 @@ impl Import {
                 partial_windows += runtime.block_on(expired.partial_windows(&labels, &new))?;
                 let (floats, histograms) = new;
                 samples += (floats.len() + histograms.len()) as u64;
-                if !self.options.dry_run {
+                if !job.is_dry_run {
                     writer.push(&labels, floats, histograms, &[])?;
                 }
             }
-            if samples > samples_before && !self.options.dry_run {
+            if samples > samples_before && !job.is_dry_run {
                 runtime.block_on(self.upload(job, writer.finish()?, uploads))?;
             }
         }

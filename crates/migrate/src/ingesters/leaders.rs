@@ -11,7 +11,7 @@ use prometheus::Registry;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use varve_bucket::Catalog;
-use varve_cluster::Topology;
+use varve_cluster::{BucketCoverage, Topology};
 use varve_model::TenantId;
 use varve_query::{Metrics, QueryConfig, Reader};
 
@@ -50,6 +50,16 @@ impl Ingesters {
             .into_iter()
             .map(|(address, replicas)| Ok((Ingester::new(&self.pool, &address)?, replicas)))
             .collect()
+    }
+
+    /// Returns the time up to which all ingesters have shipped their samples, if the bucket records it.
+    pub(crate) async fn shipped_until(&self, now_ms: i64) -> Option<i64> {
+        BucketCoverage::read(&*self.tables, now_ms).await.ok()?.shipped_until_ms
+    }
+
+    /// Returns whether an ingester responds, which shows that the cluster is running.
+    pub fn is_any_reachable(&self) -> bool {
+        !self.reachable.is_empty()
     }
 
     /// Returns the newest topology, or `None` if the bucket has no cluster.

@@ -174,7 +174,7 @@ impl Repair {
         entry: config::RemoteWrite,
     ) -> Result<Option<(Target, Gaps)>, String> {
         let directory = self.options.config_file.parent().unwrap_or(Path::new("."));
-        let Some(target) = Target::new(entry, directory)? else { return Ok(None) };
+        let Some(mut target) = Target::new(entry, directory)? else { return Ok(None) };
         let external = self.read(self.reader.external_labels()).await?;
         Ok(target.gaps(&external).await?.map(|gaps| (target, gaps)))
     }
@@ -210,9 +210,10 @@ impl Repair {
         self.is_complete &= remaining.is_empty();
         if outcome.samples > 0 {
             self.print(&format!(
-                "  to fill in the results of rules, run: varve rules backfill --start {} --end {}",
+                "  to fill in the results of rules, run: varve rules backfill --start {} --end {} {}",
                 utc(gap.start),
-                utc(gap.end + 1_000)
+                utc(gap.end + 1_000),
+                target.flags()
             ));
         }
     }

@@ -7,14 +7,14 @@ use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE, RETRY_AFTER};
 use reqwest::{Client, Response, StatusCode, Url};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
+use varve_model::shell::quote;
 use varve_model::{Labels, METRIC_NAME, Series, with_causes};
 use varve_relabel::relabel;
 use varve_wire::prompb::{self, RequestV2};
 
 use super::config::RemoteWrite;
+use crate::write_url::{WriteUrl, public_url};
 
-/// The paths at which Varve accepts remote write.
-const WRITE_PATHS: [&str; 3] = ["/api/v1/write", "/api/v1/push", "/api/v1/receive"];
 const CONTENT_TYPE_V2: &str = "application/x-protobuf;proto=io.prometheus.write.v2.Request";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for which a write is retried.
@@ -30,6 +30,8 @@ const MAX_ERROR_BYTES: usize = 1000;
 pub(super) struct Gaps {
     pub(super) checked_ms: i64,
     pub(super) gaps: Vec<(i64, i64)>,
+    /// The tenant of the sender. Release 0.3.0 does not report it.
+    tenant: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -43,6 +45,9 @@ pub(super) struct Target {
     pub(super) name: String,
     /// The URL, with the path that precedes the write path.
     base: Url,
+    /// The URL of the cluster, without credentials.
+    server: String,
+    tenant: Option<String>,
     client: Client,
     entry: RemoteWrite,
 }
@@ -52,18 +57,23 @@ impl Target {
     pub(super) fn new(entry: RemoteWrite, directory: &Path) -> Result<Option<Self>, String> {
         let url =
             Url::parse(&entry.url).map_err(|error| format!("invalid remote_write URL: {error}"))?;
-        let Some(prefix) = WRITE_PATHS.iter().find_map(|path| url.path().strip_suffix(path)) else {
+        let Some(WriteUrl { prefix, server, tenant }) = WriteUrl::new(&url) else {
             return Ok(None);
         };
-        let (name, mut base) =
-            (format!("{}{}", url.origin().ascii_serialization(), url.path()), url.clone());
+        let (name, mut base, tenant) = (public_url(&url), url.clone(), tenant.map(str::to_owned));
         base.set_path(prefix);
         let client = entry.client(directory).and_then(|builder| {
             builder.timeout(REQUEST_TIMEOUT).build().map_err(|error| with_causes(&error))
         });
         let client = client
             .map_err(|cause| format!("failed to use the remote_write entry for {name}: {cause}"))?;
-        Ok(Some(Self { name, base, client, entry }))
+        Ok(Some(Self { name, base, server, tenant, client, entry }))
+    }
+
+    /// Returns the flags that select the cluster and the tenant in another command.
+    pub(super) fn flags(&self) -> String {
+        let tenant = self.tenant.as_ref().map(|tenant| format!(" --tenant {}", quote(tenant)));
+        format!("--url {}{}", quote(&self.server), tenant.unwrap_or_default())
     }
 
     fn url(&self, route: &str) -> Url {
@@ -73,7 +83,7 @@ impl Target {
     }
 
     /// Returns the gaps of the sender with these external labels, or `None` if the server lacks the route.
-    pub(super) async fn gaps(&self, external: &Labels) -> Result<Option<Gaps>, String> {
+    pub(super) async fn gaps(&mut self, external: &Labels) -> Result<Option<Gaps>, String> {
         let up = external.builder().set(METRIC_NAME, "up").build();
         let sent = relabel(&up, &self.entry.write_relabel_configs).unwrap_or(up);
         let sender = ["cluster", "prometheus"].map(|name| (name, sent.get(name)));
@@ -83,7 +93,10 @@ impl Target {
         match response.status() {
             StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => Ok(None),
             StatusCode::OK => match response.json::<Envelope>().await {
-                Ok(Envelope { data }) => Ok(Some(data)),
+                Ok(Envelope { data }) => {
+                    self.tenant = data.tenant.clone().or(self.tenant.take());
+                    Ok(Some(data))
+                }
                 Err(error) => Err(failed(with_causes(&error.without_url()))),
             },
             _ => Err(failed(describe(response).await)),
@@ -140,4 +153,20 @@ async fn describe(mut response: Response) -> String {
     let start = response.chunk().await.ok().flatten().unwrap_or_default();
     let text = String::from_utf8_lossy(&start[..start.len().min(MAX_ERROR_BYTES)]);
     format!("{}: {}", response.status(), text.trim())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_select_the_server_and_the_tenant_without_credentials() {
+        let mut entry = RemoteWrite::default();
+        entry.url = "http://ann:sesame@varve:9009/a/tenant/shop(eu)/api/v1/write".to_owned();
+        let target = Target::new(entry, Path::new(".")).expect("a valid entry");
+        assert_eq!(
+            target.expect("a path of Varve").flags(),
+            "--url http://varve:9009/a --tenant 'shop(eu)'"
+        );
+    }
 }

@@ -63,7 +63,8 @@ impl DeletedTenants {
         }
         let message = format!(
             "tenant {tenant} was deleted; after its data has been removed, an administrator can \
-             allow the name again with `varve tenants restore`"
+             allow the name again with `varve tenants restore {}`",
+            varve_model::shell::quote(tenant.as_str())
         );
         Err(Error::new(ErrorKind::Forbidden, message))
     }
@@ -77,8 +78,9 @@ impl DeletedTenants {
         let Some(deletion) = self.0.read().get(tenant).copied() else { return Ok(()) };
         let message = format!(
             "tenant {tenant} is scheduled for deletion at {}Z; until then, an administrator can \
-             cancel the deletion with `varve tenants restore`",
-            CivilTime::from_unix(deletion.purge_at_ms / 1000)
+             cancel the deletion with `varve tenants restore {}`",
+            CivilTime::from_unix(deletion.purge_at_ms / 1000),
+            varve_model::shell::quote(tenant.as_str())
         );
         Err(Error::new(ErrorKind::Forbidden, message))
     }

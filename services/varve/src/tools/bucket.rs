@@ -3,11 +3,13 @@
 use std::path::Path;
 
 use clap::{Args, Subcommand};
+use varve_bucket::Bucket;
 use varve_cluster::BucketCoverage;
 use varve_compactor::{Restored, SkippedDelay, restore_expired, skip_retention_delay};
 use varve_config::Config;
 use varve_migrate::commands::{self, Context};
-use varve_model::TenantId;
+use varve_model::shell::quote;
+use varve_model::{TenantId, TimeRange};
 use varve_runtime::{Clock, Files, SystemClock};
 
 use super::{context, writing_context};
@@ -128,13 +130,36 @@ async fn apply_retention(context: Context, stopped: &[String]) -> Result<(), Fai
     for setting in settings {
         print(&format!("ended the delay of {setting}"))?;
     }
-    for node in longer_compactors {
-        print_warning(&format!(
+    let remaining = longer_compactors.iter().map(|node| {
+        format!(
             "the longer retention of compactor {node} still applies; change its settings, or pass \
-             --stopped if it no longer runs"
-        ));
+             --stopped {} if it no longer runs",
+            quote(node)
+        )
+    });
+    match Vec::from_iter(remaining).join("\n") {
+        error if error.is_empty() => Ok(()),
+        error => Err(error.into()),
     }
-    Ok(())
+}
+
+/// Fails if samples of `tenant` in `range` may be lost, and no operator has acknowledged the loss.
+pub(super) async fn check_no_loss(
+    bucket: &Bucket,
+    tenant: &TenantId,
+    range: TimeRange,
+) -> Result<(), Failure> {
+    let store = BucketTableStore(bucket.clone());
+    let losses = BucketCoverage::read(&store, SystemClock.now_ms()).await?.losses;
+    let loss = losses.iter().find(|loss| {
+        let period = missing_period(loss);
+        period.range.overlaps(&range) && period.tenant.is_none_or(|of| of == *tenant)
+    });
+    loss.map_or(Ok(()), |loss| {
+        let command = format!("varve cluster acknowledge-loss {}", loss.node);
+        Err(format!("the export is incomplete, because {loss}; to accept the loss, run: {command}")
+            .into())
+    })
 }
 
 async fn restore(flags: TenantFlags) -> Result<(), Failure> {

@@ -67,6 +67,9 @@ pub(crate) struct ExportFlags {
     /// chunks; Thanos cannot.
     #[arg(long)]
     start_timestamps: bool,
+    /// Omit the periods that have only rollups from a TSDB export, instead of failing.
+    #[arg(long)]
+    raw_only: bool,
     #[command(flatten)]
     flags: RunFlags,
 }
@@ -79,8 +82,12 @@ pub(super) async fn run(flags: ExportFlags) -> Result<(), Failure> {
     if let Some(path) = &flags.destination_objstore_config_file {
         (destination, context.bucket_client) = other_bucket(path, &config)?;
     }
+    let (bucket, exported) = (context.catalog.bucket().clone(), options.tenant.clone());
+    let range = super::parse_range(flags.start.as_deref(), flags.end.as_deref(), i64::MAX)?;
+    let check_no_loss = super::bucket::check_no_loss(&bucket, &exported, range);
     if flags.format == Format::Tsdb {
-        return export(context, &destination, options).await;
+        export(context, &destination, options, flags.raw_only).await?;
+        return check_no_loss.await;
     }
     let ExportOptions { tenant, start, end, selectors, .. } = options;
     let resolution = flags.resolution.unwrap_or_default();
@@ -89,7 +96,8 @@ pub(super) async fn run(flags: ExportFlags) -> Result<(), Failure> {
         true => None,
         false => Some(ingesters(&config, context.catalog.bucket()).await?),
     };
-    export_parquet(context, destination, ingesters, options).await
+    export_parquet(context, destination, ingesters, options).await?;
+    check_no_loss.await
 }
 
 /// Rejects the flags that have no effect on the selected format.
@@ -98,6 +106,7 @@ fn check_format_flags(flags: &ExportFlags) -> Result<(), Failure> {
         ("--block-duration", flags.block_duration.is_some()),
         ("--external-label", !flags.external_label.is_empty()),
         ("--start-timestamps", flags.start_timestamps),
+        ("--raw-only", flags.raw_only),
     ];
     match (flags.format, tsdb_flags.iter().find(|(_, is_set)| *is_set)) {
         (Format::Parquet, Some((flag, _))) => Err(format!("{flag} requires --format tsdb").into()),

@@ -1,13 +1,19 @@
 //! Flags of `varve tools import`.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::Args;
+use futures::FutureExt;
+use varve_bucket::Bucket;
 use varve_migrate::Endpoint;
-use varve_migrate::commands::{ImportSource, TenantLimits, import};
-use varve_migrate::import::{ImportOptions, JOB_MEMORY, LabelLimits};
-use varve_model::{METRIC_NAME, TenantId, format};
+use varve_migrate::commands::{ImportSource, import};
+use varve_migrate::import::{
+    Consequence, ImportOptions, JOB_MEMORY, RemoteWriteChoice, Retention, TenantLimits,
+};
+use varve_model::{Error, METRIC_NAME, TenantId, format};
 use varve_runtime::config::ByteSize;
 use varve_runtime::{Clock, Files, SystemClock, memory};
 
@@ -16,6 +22,7 @@ use super::{
     parse_range, parse_selector, tenant_check,
 };
 use crate::cli::{Failure, RunFlags, print_warning};
+use crate::run::retention;
 
 /// Default number of concurrent requests to a running server.
 const SERVER_JOBS: usize = 2;
@@ -92,6 +99,15 @@ pub(crate) struct ImportFlags {
     /// or that are quarantined. Stored samples are not duplicated.
     #[arg(long)]
     reimport: bool,
+    /// Name or URL of the `remote_write` entry of a running Prometheus whose relabeling applies
+    /// [default: the entry that sends to the destination tenant].
+    #[arg(long, value_name = "NAME")]
+    remote_write: Option<String>,
+    /// Import the series of a running Prometheus without the relabeling of any `remote_write` entry.
+    #[arg(long, conflicts_with = "remote_write")]
+    ignore_remote_write: bool,
+    #[command(flatten)]
+    accepted: AcceptedFlags,
     /// Number of concurrent jobs [default: the number of cores, or 2 for a server].
     #[arg(long)]
     jobs: Option<NonZeroUsize>,
@@ -99,12 +115,61 @@ pub(crate) struct ImportFlags {
     /// memory of the machine or container].
     #[arg(long, conflicts_with = "jobs")]
     max_memory: Option<ByteSize>,
-    /// Read the source and report the plan, warnings and sample counts,
+    /// Read the source, check the plan and report the sample counts,
     /// without changing the bucket.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
     flags: RunFlags,
+}
+
+/// The flags that each accept one consequence for which a plan is refused.
+#[derive(Debug, Args)]
+struct AcceptedFlags {
+    /// Import series that differ from stored series only by external labels.
+    #[arg(long)]
+    allow_separate_series: bool,
+    /// Keep a replica label, so that sums count each replica.
+    #[arg(long)]
+    allow_separate_replicas: bool,
+    /// Give the series of different sources the same labels, and drop their overlapping samples.
+    #[arg(long)]
+    allow_merged_sources: bool,
+    /// Make the data of several source tenants visible to one tenant.
+    #[arg(long)]
+    allow_merged_tenants: bool,
+    /// Let the external labels of blocks replace the labels of their series, as in Thanos.
+    #[arg(long)]
+    allow_replaced_labels: bool,
+    /// Import samples that the tenant's retention will delete.
+    #[arg(long)]
+    allow_expired_samples: bool,
+    /// Import although partly filled rollup windows hide some of the samples.
+    #[arg(long)]
+    allow_partial_windows: bool,
+    /// Omit the blocks in deeper directories of the source.
+    #[arg(long)]
+    allow_omitted_directories: bool,
+    /// Import a period for which unreachable ingesters may have the same scrapes.
+    #[arg(long)]
+    allow_unshipped_duplicates: bool,
+}
+
+impl AcceptedFlags {
+    fn consequences(&self) -> BTreeSet<Consequence> {
+        let all = [
+            (self.allow_separate_series, Consequence::SeparateSeries),
+            (self.allow_separate_replicas, Consequence::SeparateReplicas),
+            (self.allow_merged_sources, Consequence::MergedSources),
+            (self.allow_merged_tenants, Consequence::MergedTenants),
+            (self.allow_replaced_labels, Consequence::ReplacedLabels),
+            (self.allow_expired_samples, Consequence::ExpiredSamples),
+            (self.allow_partial_windows, Consequence::PartialWindows),
+            (self.allow_omitted_directories, Consequence::OmittedDirectories),
+            (self.allow_unshipped_duplicates, Consequence::UnshippedDuplicates),
+        ];
+        all.into_iter().filter_map(|(is_set, consequence)| is_set.then_some(consequence)).collect()
+    }
 }
 
 pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
@@ -120,20 +185,7 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
     let (url, client) = file.map(|path| other_bucket(path, &config)).transpose()?.unzip();
     let source = flags.source(url.or(flags.source.clone()).unwrap_or_default())?;
     let mut options = flags.options(matches!(source, ImportSource::Server(_)))?;
-    let limits = |tenant: &TenantId| {
-        let limits = overrides.tenant(tenant);
-        let rules = limits.retention_rules.iter();
-        TenantLimits {
-            retention: limits.retention,
-            retention_rules: rules.map(|rule| (rule.series.clone().into(), rule.keep)).collect(),
-            raw_retention: limits.raw_retention,
-            rollup_retention: limits.rollup_1h_retention,
-            labels: LabelLimits {
-                ha_replica_labels: limits.ha_replica_labels.clone(),
-                write_relabel_configs: limits.write_relabel_configs.clone(),
-            },
-        }
-    };
+    options.tenant_header = config.server.tenant_header.as_str().to_owned();
     if !flags.dry_run {
         check_may_write(&config)?;
     }
@@ -144,7 +196,50 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
     }
     let ingesters = ingesters(&config, context.catalog.bucket()).await?;
     let check_tenant = tenant_check(context.catalog.bucket());
+    context.bucket_flag += &flags.flags.config_flags();
+    // Stopped compactors will start with the settings of this command.
+    let has_settings = flags.flags.config_file.is_some() || config.retention_flag.is_some();
+    let uses_published = !has_settings || ingesters.is_any_reachable();
+    let (bucket, overrides) = (&context.catalog.bucket().clone(), &overrides);
+    let limits = |tenant: TenantId| {
+        async move {
+            let limits = overrides.tenant(&tenant);
+            let published = published_retention(bucket, &tenant).await?.filter(|_| uses_published);
+            Ok(TenantLimits {
+                ha_replica_labels: limits.ha_replica_labels.clone(),
+                write_relabel_configs: limits.write_relabel_configs.clone(),
+                retentions: published.into_iter().chain([retention(limits)]).map(periods).collect(),
+            })
+        }
+        .boxed_local()
+    };
     import(context, source, ingesters, check_tenant, options, &limits).await
+}
+
+/// Returns the retention of a tenant that a compactor has published last.
+async fn published_retention(
+    bucket: &Bucket,
+    tenant: &TenantId,
+) -> Result<Option<varve_compactor::Retention>, Error> {
+    let parse = |selector: &str| {
+        parse_selector("retention rule", selector).map_err(|e| Error::invalid(e.to_string()))
+    };
+    varve_compactor::latest_retention(bucket, tenant, parse).await
+}
+
+fn periods(retention: varve_compactor::Retention) -> Retention {
+    let varve_compactor::Retention { others, raw, five_minutes, hour, .. } = retention;
+    let of_rules = retention.rules.iter().map(|(_, keep)| *keep);
+    // Raw samples are lost only together with their one-hour rollups.
+    let of_resolutions =
+        [raw, five_minutes, hour].into_iter().filter(|keep| hour > 0 && *keep >= hour);
+    Retention {
+        periods: of_rules.chain([others]).chain(of_resolutions).collect(),
+        raw,
+        exceeded_limit: Arc::new(move |labels, age, is_raw| {
+            retention.exceeded_limit(labels, age, is_raw)
+        }),
+    }
 }
 
 impl ImportFlags {
@@ -156,6 +251,11 @@ impl ImportFlags {
                 return Err("--source-header, --source-ca-file and --source-identity-file apply \
                             only to a server; for a bucket, use --source-objstore-config-file"
                     .into());
+            }
+            if self.remote_write.is_some() {
+                return Err(
+                    "--remote-write applies only to a running Prometheus; use --match".into()
+                );
             }
             return Ok(ImportSource::Blocks(source));
         }
@@ -192,6 +292,12 @@ impl ImportFlags {
             replica_labels: self.replica_label.clone(),
             restore_deleted: self.restore_deleted,
             reimport: self.reimport,
+            remote_write: match &self.remote_write {
+                Some(name) => RemoteWriteChoice::Named(name.clone()),
+                None if self.ignore_remote_write => RemoteWriteChoice::Ignored,
+                None => RemoteWriteChoice::Matching,
+            },
+            accepted: self.accepted.consequences(),
             jobs: self.jobs(is_server)?,
             dry_run: self.dry_run,
             ..ImportOptions::default()

@@ -24,6 +24,7 @@ use varve_migrate::Ingesters;
 use varve_migrate::commands::Context;
 use varve_migrate::import::TenantCheck;
 use varve_model::date::parse_rfc3339_or_date;
+use varve_model::shell::quote;
 use varve_model::{METRIC_NAME, Matcher, TimeRange, format};
 use varve_promql::parse::{Options, parse_metric_selector};
 use varve_runtime::SystemClock;
@@ -105,8 +106,8 @@ async fn cluster_format(context: &Context) -> Result<u32, Failure> {
 fn context(config: &Config) -> Result<Context, Failure> {
     let bucket = Bucket::open(&config.bucket_url(), &config.bucket_client(), &Registry::new())?;
     let bucket_flag = match &config.bucket.objstore_config_file {
-        Some(path) => format!("--objstore-config-file {}", path.display()),
-        None => format!("--bucket-url {}", bucket.url()),
+        Some(path) => format!("--objstore-config-file {}", quote(&path.to_string_lossy())),
+        None => format!("--bucket-url {}", quote(bucket.url())),
     };
     Ok(Context {
         catalog: Catalog::open(bucket, Arc::new(SystemClock), config.catalog.clone())?,

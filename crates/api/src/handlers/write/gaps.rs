@@ -32,8 +32,9 @@ pub(crate) async fn gaps(
             "gaps are tracked only for senders with the external label cluster or prometheus",
         ));
     }
-    let sender = v1::Sender { tenant, cluster, prometheus, ..v1::Sender::default() };
+    let sender =
+        v1::Sender { tenant: tenant.clone(), cluster, prometheus, ..v1::Sender::default() };
     let v1::SenderGaps { checked_ms, gaps } = state.admin.sender_gaps(sender).await?;
     let gaps: Vec<_> = gaps.iter().map(|gap| [gap.start_ms, gap.end_ms]).collect();
-    Ok(success_json(&json!({"checkedMs": checked_ms, "gaps": gaps})))
+    Ok(success_json(&json!({"checkedMs": checked_ms, "gaps": gaps, "tenant": tenant})))
 }
