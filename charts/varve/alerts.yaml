@@ -27,7 +27,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Varve may have lost acknowledged samples."
-          description: "{{ $labels.job }} lost the disks of a majority of some replicas. Run `varve cluster status` to see the affected time range."
+          description: "{{ $labels.job }} may lack samples because of lost disks or a restore, so queries of that time range fail. Run `varve cluster status` to see the affected time range."
           runbook_url: docs/operations/runbooks.md#varvedataloss
       - alert: VarveNoLeader
         expr: sum by (job) (varve_raft_leaderless_groups) > 0
@@ -305,11 +305,11 @@ groups:
           description: "{{ $labels.job }} is failing to send alerts to {{ $labels.alertmanager }}."
           runbook_url: docs/operations/runbooks.md#varvealertsnotsent
       - alert: VarveBlocksQuarantined
-        expr: max by (job) (varve_compactor_quarantined_blocks) > 0 or sum by (job) (increase(varve_catalog_blocks_quarantined_total[1h])) > 0
+        expr: max by (job) (varve_catalog_unacknowledged_blocks) > 0
         labels: {severity: warning}
         annotations:
           summary: "Varve has quarantined unreadable blocks."
-          description: "{{ $labels.job }} has quarantined blocks. Queries over their time range return incomplete results with a warning."
+          description: "{{ $labels.job }} has quarantined blocks. Queries that need these blocks fail."
           runbook_url: docs/operations/runbooks.md#varveblocksquarantined
       - alert: VarveBlocksStranded
         expr: max by (job) (varve_compactor_stranded_blocks) > 0

@@ -547,6 +547,8 @@ paths:
       operationId: postRead
       tags: [Queries]
       summary: "Read samples with the remote read protocol, as samples or streamed chunks."
+      parameters:
+        - $ref: '#/components/parameters/partial_response'
       requestBody:
         content:
           application/x-protobuf: {schema: {type: string, format: binary}}
@@ -1190,15 +1192,19 @@ paths:
     post:
       operationId: postAdminClusterAcknowledgeLoss
       tags: [Administration]
-      summary: "Stop reporting the possible data loss that was recorded for a node."
+      summary: "Accept the data loss of nodes, or the loss of a tenant's quarantined blocks."
       description: >-
-        Queries over the affected time range no longer return a warning, and can be cached again.
+        Queries over the affected time range then succeed with the remaining samples. The cluster
+        status continues to list the loss. At least one parameter is required.
       parameters:
         - name: "node"
           in: query
-          description: "ID of the node whose disk was lost."
-          required: true
+          description: "ID of a node whose disk was lost, or 0 for a restored bucket. Can be repeated."
           schema: {type: integer}
+        - name: "tenant"
+          in: query
+          description: "Tenant whose currently quarantined blocks are lost."
+          schema: {type: string}
       responses:
         '204': {description: "The change was recorded in the cluster table."}
         default: {$ref: '#/components/responses/Error'}
@@ -1328,6 +1334,7 @@ paths:
         only available in protobuf.
       parameters:
         - $ref: '#/components/parameters/match'
+        - $ref: '#/components/parameters/partial_response'
       responses:
         '200':
           description: Metric families, sorted by name.
@@ -1486,7 +1493,7 @@ components:
     partial_response:
       name: "partial_response"
       in: query
-      description: "Allow a partial result if a federated cluster is unavailable. Overrides `federation.strategy`."
+      description: "Allow a result that lacks samples, for example of a quarantined block or an unavailable cluster. Overrides `federation.strategy`."
       schema: {type: boolean}
     local_history:
       name: "local_history"

@@ -59,7 +59,7 @@ class Writer:
 
     def warnings(self):
         """Returns the warnings of a query for the samples of one tenant."""
-        return self._send_query(TENANTS[0], "written[1d]").get("warnings")
+        return self._send_query(TENANTS[0], "written[1d]", is_partial=True).get("warnings")
 
     def _loop(self):
         while not self._stopping.wait(0.2):
@@ -77,12 +77,13 @@ class Writer:
                     self._mismatches.append(f"{tenant} wrote {SERIES * len(times)}, got {result}")
 
     def _query(self, tenant, query, allow_warnings=False):
-        response = self._send_query(tenant, query)
+        response = self._send_query(tenant, query, is_partial=allow_warnings)
         assert allow_warnings or not response.get("warnings"), response["warnings"]
         return response["data"]["result"]
 
-    def _send_query(self, tenant, query):
-        return self._post(f"{self._read_url}/api/v1/query", tenant, {"query": query}, {}).json()
+    def _send_query(self, tenant, query, is_partial):
+        form = {"query": query, "partial_response": str(is_partial).lower()}
+        return self._post(f"{self._read_url}/api/v1/query", tenant, form, {}).json()
 
     def _post(self, url, tenant, body, headers):
         """Sends a POST request. Like Prometheus, retries network errors and 5xx responses."""

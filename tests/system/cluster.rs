@@ -127,7 +127,12 @@ impl Cluster {
             is_current && node.partitions.is_empty() != should_host
         };
         let behind: Vec<_> = status.nodes.iter().filter(|node| !has_converged(node)).collect();
-        let problems: Vec<_> = status.problems.iter().map(|problem| &problem.summary).collect();
+        let problems: Vec<_> = status
+            .problems
+            .iter()
+            .filter(|problem| !problem.is_notice)
+            .map(|problem| &problem.summary)
+            .collect();
         let (nodes, moving, version) = (status.nodes.len(), status.moving, status.version);
         let is_healthy = nodes == self.all.len() && problems.is_empty() && moving == 0;
         (!is_healthy || !behind.is_empty()).then(|| {

@@ -8,10 +8,15 @@ use std::thread;
 use serde_json::Value;
 use varve_runtime::{Clock, SystemClock};
 use varve_tests::http::{Response, get};
+use varve_tests::process::{free_port, wait_for};
+use varve_tests::remote_read;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::{NO_RETENTION_DELAY, NO_ROLLUPS, NO_WEEKS, Varve};
+use varve_wire::thanos::store_client::StoreClient;
+use varve_wire::thanos::{LabelMatcher, SeriesRequest};
 
 use crate::BINARY;
+use crate::tenants::TIMEOUT;
 
 /// The start of the data: midnight UTC, in milliseconds.
 const T0: i64 = 1_699_920_000_000;
@@ -19,6 +24,8 @@ const DAY: i64 = 86_400_000;
 const DAYS: i64 = 3;
 /// The interval between samples, in milliseconds.
 const STEP: i64 = 600_000;
+/// The parameter that allows a result without the samples of a quarantined block.
+const PARTIAL: (&str, &str) = ("partial_response", "true");
 
 /// Starts a process and ships three days of samples as two-hour blocks.
 fn start_with_blocks(dir: &std::path::Path, config: &str) -> Varve {
@@ -124,7 +131,7 @@ fn corrupt_block_is_quarantined_and_does_not_stop_compaction() {
     let id = corrupt(&varve, &blocks(&varve)[14], |bytes| bytes[10] ^= 1);
     let query_day = |varve: &Varve, day: i64| -> Response {
         let time = ((T0 + (day + 1) * DAY) / 1000).to_string();
-        let params = [("query", "count_over_time(load{id=\"a\"}[1d])"), ("time", &time)];
+        let params = [("query", "count_over_time(load{id=\"a\"}[1d])"), ("time", &time), PARTIAL];
         get(&varve.url("/api/v1/query"), &params)
     };
     let count = |response: &Response| response.json()["data"]["result"][0]["value"][1].clone();
@@ -187,7 +194,7 @@ fn quarantined_block_is_reported_while_rollups_replace_its_day() {
     varve.compact(&[]);
 
     let time = ((T0 + 2 * DAY) / 1000).to_string();
-    let params = [("query", "count_over_time(load{id=\"a\"}[1d])"), ("time", &time)];
+    let params = [("query", "count_over_time(load{id=\"a\"}[1d])"), ("time", &time), PARTIAL];
     let response = get(&varve.url("/api/v1/query"), &params);
     assert_eq!(response.json()["data"]["result"][0]["value"][1], "132", "{}", response.body);
     assert!(response.json()["warnings"].to_string().contains(&id), "{}", response.body);
@@ -209,9 +216,17 @@ fn federated_responses_report_a_quarantined_block() {
     let config = federation("c", &cluster("a", &damaged));
     let reader = Varve::new(BINARY, "reader", dir.path()).config(&config).started();
     let is_complete = |varve: &Varve, path: &str, params: &[(&str, &str)]| {
-        let response = get(&varve.url(path), params);
+        let response = get(&varve.url(path), &[params, &[PARTIAL]].concat());
         assert_eq!(response.status, 200, "{}", response.body);
-        response.headers["x-varve-coverage"].contains("\"complete\":true")
+        let is_complete = response.coverage()["complete"] == true;
+        let strict = get(&varve.url(path), params);
+        assert_eq!(
+            strict.status == 200,
+            is_complete || path.ends_with("labels"),
+            "{}",
+            strict.body
+        );
+        is_complete
     };
     for (day, expected) in [(1, false), (2, true)] {
         let (start, end) = (T0 + day * DAY + STEP, T0 + (day + 1) * DAY);
@@ -227,6 +242,106 @@ fn federated_responses_report_a_quarantined_block() {
             assert_eq!(is_complete(&reader, path, &params), expected, "{path} of the reader");
         }
     }
+}
+
+#[test]
+fn reads_of_a_quarantined_block_fail_until_the_loss_is_acknowledged() {
+    let (dir, address) =
+        (tempfile::tempdir().expect("create a directory"), format!("127.0.0.1:{}", free_port()));
+    let config = |strategy: &str| {
+        format!(
+            "federation: {{label: site, label_value: a, strategy: {strategy}, store_api: {{listen: '{address}'}}}}\n"
+        )
+    };
+    let mut varve = start_with_blocks(dir.path(), &config("strict"));
+    let id = corrupt(&varve, &blocks(&varve)[14], Vec::clear);
+    varve.compact(&[]);
+    // Returns the error of each route for one day, or an empty string if the read succeeds.
+    let errors = |varve: &Varve, day: i64, is_partial: bool| {
+        let (first, last) = (T0 + day * DAY + STEP, T0 + (day + 1) * DAY);
+        let [start, end] = [first, last].map(|ms| (ms / 1000).to_string());
+        let url = |path: &str| {
+            varve.url(&format!(
+                "/api/v1/{path}?{}",
+                if is_partial { "partial_response=true" } else { "" }
+            ))
+        };
+        let params = [
+            ("query", "count_over_time(load[23h])"),
+            ("match[]", "load"),
+            ("time", &end),
+            ("start", &start),
+            ("end", &end),
+        ];
+        let range = [("query", "load"), ("start", &start), ("end", &end), ("step", "1h")];
+        assert_eq!(get(&url("label/id/values"), &params).status, 200);
+        let responses = ["query", "series", "query_exemplars"].map(|path| get(&url(path), &params));
+        let responses = responses.into_iter().chain([get(&url("query_range"), &range)]);
+        let mut all: Vec<_> = responses.map(|one| (one.status, one.body)).collect();
+        for kind in [remote_read::SAMPLES, remote_read::STREAMED] {
+            let matchers = vec![remote_read::matcher("__name__", "load")];
+            let request = remote_read::request(&[kind], matchers, (first, last));
+            let response = remote_read::post(&url("read"), request, None);
+            all.push((response.status, String::from_utf8_lossy(&response.body).into_owned()));
+        }
+        let all =
+            all.into_iter().map(|(status, body)| if status == 200 { String::new() } else { body });
+        Vec::from_iter(all.chain([store_api_error(&address, (first, last), is_partial)]))
+    };
+    let command = "`varve cluster acknowledge-loss --tenant=anonymous`";
+    for error in errors(&varve, 1, false) {
+        let parts = ["from 2023-11-15T04:10:00Z to 2023-11-15T06:00:00Z", command];
+        assert!(parts.iter().all(|part| error.contains(part)), "{error}");
+    }
+    for (day, is_partial) in [(0, false), (1, true), (2, false)] {
+        assert_eq!(errors(&varve, day, is_partial).concat(), "", "day {day}");
+    }
+    assert!(varve.metric("varve_catalog_unacknowledged_blocks") > 0.0);
+
+    varve.cluster(&["acknowledge-loss", "--tenant=typo"]).expect_err("the tenant has no loss");
+    varve.cluster(&["acknowledge-loss", "--tenant=anonymous"]).expect("acknowledge the loss");
+    assert!(varve.metric("varve_catalog_unacknowledged_blocks") < 1.0);
+    varve.kill();
+    varve.start();
+    assert_eq!(errors(&varve, 1, false).concat(), "");
+    let status = varve.cluster(&["status"]).expect("get the status");
+    assert!(status.contains("notice: acknowledged at ") && status.contains(&id), "{status}");
+
+    // A later loss needs its own acknowledgment, unless the strategy allows partial results.
+    corrupt(&varve, blocks(&varve).last().expect("the last day has a block"), Vec::clear);
+    varve.kill();
+    fs::remove_dir_all(varve.data_dir().join("cache")).expect("delete the cache");
+    let varve = varve.config(&config("best-effort")).started();
+    let time = ((T0 + DAYS * DAY) / 1000).to_string();
+    let query = |choice| {
+        get(
+            &varve.url("/api/v1/query"),
+            &[("query", "load[3d]"), ("time", &time), ("partial_response", choice)],
+        )
+    };
+    let response = wait_for("the block is quarantined", TIMEOUT, || {
+        Some(query("")).filter(|r| r.status == 200)
+    });
+    assert_eq!(response.coverage()["quarantined_blocks"], 1, "{}", response.body);
+    assert_eq!(query("false").status, 422);
+}
+
+/// Requests `load` through the StoreAPI. Returns the error, or an empty string.
+fn store_api_error(address: &str, (min_time, max_time): (i64, i64), is_partial: bool) -> String {
+    let (name, value) = ("__name__".to_owned(), "load".to_owned());
+    let request = SeriesRequest {
+        min_time,
+        max_time,
+        matchers: vec![LabelMatcher { name, value, ..LabelMatcher::default() }],
+        partial_response_disabled: !is_partial,
+        ..SeriesRequest::default()
+    };
+    let call = async {
+        let mut client = StoreClient::connect(format!("http://{address}")).await.expect("connect");
+        client.series(request).await.err().map(|status| status.message().to_owned())
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.expect("build a runtime").block_on(call).unwrap_or_default()
 }
 
 #[test]

@@ -164,11 +164,12 @@ fn lists_report_incomplete_clusters() {
     const INCOMPLETE: &str = "x-varve-coverage: {\"complete\":false}\r\n";
     const COMPLETE: &str = "x-varve-coverage: {\"complete\":true}\r\n";
     // The tenant, the remote header and warning, the expected warning, and the completeness.
-    const CASES: [(&str, &str, &str, Option<&str>, bool); 5] = [
+    const CASES: [(&str, &str, &str, Option<&str>, bool); 6] = [
         ("quarantine", INCOMPLETE, "block 7", Some("returned incomplete data: block 7"), false),
         ("header", INCOMPLETE, "", Some("returned incomplete data"), false),
         ("notice", COMPLETE, "no bucket", Some("returned a warning: no bucket"), true),
         ("prometheus", "", "remote_read", Some("returned incomplete data: remote_read"), false),
+        ("annotation", "", "PromQL warning: mixed types", None, true),
         ("limit", "", "results truncated due to limit", None, true),
     ];
     let dir = tempfile::tempdir().expect("create a directory");
@@ -182,9 +183,13 @@ fn lists_report_incomplete_clusters() {
     let eu = global(dir.path(), &format!("url: '{url}'"));
     for (tenant, _, _, expected, complete) in CASES {
         for path in ["labels", "label/job/values", "series", "query_exemplars", "metadata"] {
-            let params = [("match[]", "up"), ("query", "up")];
-            let response =
-                Client::new(tenant, WAIT).get(&eu.url(&format!("/api/v1/{path}")), &params);
+            let params = [("match[]", "up"), ("query", "up"), ("partial_response", "true")];
+            let (client, endpoint) =
+                (Client::new(tenant, WAIT), eu.url(&format!("/api/v1/{path}")));
+            let (response, strict) =
+                (client.get(&endpoint, &params), client.get(&endpoint, &params[..2]));
+            let is_lookup = !["series", "query_exemplars"].contains(&path);
+            assert_eq!(strict.status == 200, complete || is_lookup, "{tenant} {}", strict.body);
             let context = format!("{tenant} {path}: {}", response.body);
             assert_eq!(is_complete(&response), complete, "{context}");
             let warning = response.json()["warnings"][0].as_str().map(str::to_owned);

@@ -179,6 +179,7 @@ fn history_that_a_remote_cluster_federates_is_reported_as_missing() {
             ("time", &end),
             ("start", &first),
             ("end", &end),
+            ("partial_response", "true"),
         ];
         http::get(&varve.url(&format!("/api/v1/{path}")), &params)
     };

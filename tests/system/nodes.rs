@@ -242,8 +242,15 @@ fn queries_warn_about_samples_lost_with_a_disk() {
     let client = Client::new(&affected[0], TIMEOUT);
     let query_at = |time: i64| {
         let timestamp = (T0 / 1000 + time).to_string();
-        let response =
-            client.get(&varve.url("/api/v1/query"), &[("query", "nodes"), ("time", &timestamp)]);
+        let params = [("query", "nodes"), ("time", &timestamp), ("partial_response", "true")];
+        let response = client.get(&varve.url("/api/v1/query"), &params);
+        let strict = client.get(&varve.url("/api/v1/query"), &params[..2]);
+        assert_eq!(
+            strict.status == 200,
+            response.coverage()["complete"] == true,
+            "{}",
+            strict.body
+        );
         let coverage = response.headers.get("x-varve-coverage").cloned().unwrap_or_default();
         let coverage: Value = serde_json::from_str(&coverage).expect("parse the coverage header");
         let warning = response.json()["warnings"][0].as_str().unwrap_or_default().to_owned();

@@ -45,7 +45,7 @@ fn wait_for_unshipped(varve: &Varve, expected: bool) {
 /// Returns the warning of a query at `T0 + seconds`, which is empty if the result is complete.
 fn tenant_warning_at(varve: &Varve, tenant: &str, seconds: i64) -> String {
     let time = (T0 / 1000 + seconds).to_string();
-    let params = [("query", "nodes"), ("time", &*time)];
+    let params = [("query", "nodes"), ("time", &*time), ("partial_response", "true")];
     let response = wait_for("the query succeeds", TIMEOUT, || {
         let client = Client::new(tenant, TIMEOUT);
         Some(client.get(&varve.url("/api/v1/query"), &params)).filter(|r| r.status == 200)
@@ -104,7 +104,7 @@ fn replacement_that_would_lose_samples_waits_for_forget() {
         .collect();
     assert!(!affected.is_empty(), "the lost node must have stored some tenants");
     for tenant in affected {
-        assert!(tenant_warning_at(varve, &tenant, 60).ends_with("(c) was lost"), "{tenant}");
+        assert!(tenant_warning_at(varve, &tenant, 60).contains("(c) was lost; "), "{tenant}");
     }
 }
 
@@ -190,10 +190,24 @@ fn recovery_after_a_crash_records_a_bounded_loss() {
         wait_for("the alert fires", TIMEOUT, || monitor.active_alerts().remove("VarveDataLoss"));
     }
 
-    let output = wait_for_status(varve, "varve cluster acknowledge-loss ");
-    for command in output.lines().filter_map(|line| line.split("run: varve cluster ").nth(1)) {
-        varve.cluster(&command.split(' ').collect::<Vec<_>>()).expect("acknowledge the loss");
+    wait_for_status(varve, "varve cluster acknowledge-loss ");
+    let time = (T0 / 1000 + 60).to_string();
+    let query = |tenant: &str| {
+        let params = [("query", "nodes"), ("time", &*time)];
+        Client::new(tenant, TIMEOUT).get(&varve.url("/api/v1/query"), &params)
+    };
+    assert!(tenants().any(|tenant| query(&tenant).status == 422));
+    // One command acknowledges all losses that a query has met.
+    for tenant in tenants() {
+        if let Some(command) = query(&tenant).body.split('`').nth(1) {
+            let arguments: Vec<_> = command.split(' ').skip(2).collect();
+            varve.cluster(&arguments).expect("acknowledge the loss");
+            wait_for("the query succeeds", TIMEOUT, || {
+                (query(&tenant).status == 200).then_some(())
+            });
+        }
     }
+    wait_for_status(varve, "notice: acknowledged at ");
     cluster.settle();
     assert_eq!(warning_at(varve, 60), "");
 }

@@ -17,6 +17,7 @@ use varve_tests::varve::Varve;
 
 use crate::BINARY;
 use crate::federation::{QUERIES, region, time_param};
+use crate::federation_sources::fake_cluster;
 
 /// Queries whose rewriting needs more than added labels.
 const REWRITTEN: [&str; 7] = [
@@ -140,6 +141,35 @@ impl Setup {
         write_series(&self.oracle.write_url(), &labels, &[(1190, 1.0)]);
         assert_eq!(self.compare(&["count(paired)"]), ["count(paired)"]);
     }
+}
+
+#[test]
+fn warning_of_prometheus_makes_the_result_incomplete_unless_it_is_an_annotation() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    // Only the selectors with the required matcher read the store, which is down.
+    let store = fake_cluster(|_| (500, "", "the store is down".to_owned()));
+    let config = format!(
+        "remote_read: [{{url: '{store}', read_recent: true, required_matchers: {{job: old}}}}]"
+    );
+    let Some(remote) = Prometheus::start("us", dir.path(), &config, "") else { return };
+    write_series(&remote.write_url(), &[("__name__", "orders"), ("job", "old")], &[(0, 1.0)]);
+    let cluster = format!("{{label_value: us, kind: prometheus, url: '{}'}}", remote.url(""));
+    let config = format!("federation: {{label: region, label_value: eu, clusters: [{cluster}]}}");
+    let global = Varve::new(BINARY, "eu", dir.path()).config(&config).started();
+    let query = |text: &str, partial: &str| {
+        let params = [("query", text), ("time", &time_param(0)), ("partial_response", partial)];
+        http::get(&global.url("/api/v1/query"), &params)
+    };
+    // Prometheus evaluates the first query, and sends its samples for the second.
+    for text in ["sum(orders{job='old'})", "orders{job='old'}[1m]"] {
+        let (strict, partial) = (query(text, ""), query(text, "true"));
+        assert!(strict.status == 422 && strict.body.contains("store is down"), "{}", strict.body);
+        assert_eq!(partial.coverage()["incomplete_clusters"], true, "{}", partial.body);
+        assert_eq!(partial.json()["data"]["result"].as_array().map(Vec::len), Some(1));
+    }
+    let annotated = query("quantile_over_time(2, orders[1m])", "");
+    assert!(annotated.body.contains("PromQL warning"), "{}", annotated.body);
+    assert_eq!(annotated.coverage()["complete"], true);
 }
 
 #[test]

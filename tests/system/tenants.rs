@@ -41,7 +41,11 @@ pub(crate) fn write(varve: &Varve, second: i64) {
 /// Returns the number of samples of a tenant, or `None` if the query fails with 503.
 pub(crate) fn count(varve: &Varve, tenant: &str) -> Option<usize> {
     let time = (T0 / 1000 + 600).to_string();
-    let params = [("query", "sum(count_over_time(nodes[1h]))"), ("time", &*time)];
+    let params = [
+        ("query", "sum(count_over_time(nodes[1h]))"),
+        ("time", &*time),
+        ("partial_response", "true"),
+    ];
     let response = Client::new(tenant, TIMEOUT).get(&varve.url("/api/v1/query"), &params);
     assert!([200, 503].contains(&response.status), "{} {}", response.status, response.body);
     let value = &response.json()["data"]["result"][0]["value"][1];

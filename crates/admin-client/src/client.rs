@@ -98,9 +98,15 @@ impl AdminClient {
         self.post("/forget", &[("node", node.to_string())]).await
     }
 
-    /// Stops reporting the possible data loss that is recorded for `node`.
-    pub async fn acknowledge_loss(&self, node: u64) -> Result<(), ClientError> {
-        self.post("/acknowledge_loss", &[("node", node.to_string())]).await
+    /// Accepts the possible data losses of `nodes`, and the loss of the quarantined blocks of `tenant`.
+    pub async fn acknowledge_loss(
+        &self,
+        nodes: &[u64],
+        tenant: Option<&TenantId>,
+    ) -> Result<(), ClientError> {
+        let nodes = nodes.iter().map(|node| ("node", node.to_string()));
+        let query: Vec<_> = nodes.chain(tenant.map(|id| ("tenant", id.to_string()))).collect();
+        self.post("/acknowledge_loss", &query).await
     }
 
     /// Sets the number of replicas per partition. Does not wait for the partitions to move.

@@ -135,13 +135,20 @@ pub async fn recover(client: &AdminClient, confirmed: bool) -> Result<String, Cl
     ))
 }
 
-/// Stops reporting the possible data loss that is recorded for the node with this ID.
+/// Accepts the possible data losses of the nodes with these IDs, and the loss of the quarantined blocks
+/// of `tenant`.
 ///
 /// # Errors
-/// Fails if no loss is recorded for the node or the request fails.
-pub async fn acknowledge_loss(client: &AdminClient, node: u64) -> Result<String, ClientError> {
-    client.acknowledge_loss(node).await?;
-    Ok(format!("acknowledged the data loss of node {node}; queries no longer warn about it"))
+/// Fails if a node or the tenant has no such loss, or the request fails.
+pub async fn acknowledge_loss(
+    client: &AdminClient,
+    nodes: &[u64],
+    tenant: Option<&TenantId>,
+) -> Result<String, ClientError> {
+    client.acknowledge_loss(nodes, tenant).await?;
+    Ok("acknowledged the data loss; queries now return the remaining samples, and `varve cluster \
+        status` continues to list the loss"
+        .to_owned())
 }
 
 /// Sets the number of replicas per partition.

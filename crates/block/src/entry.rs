@@ -89,9 +89,12 @@ pub struct BlockEntry {
     #[serde(rename = "born")]
     pub data_version: u64,
     /// The reason why the block is unreadable, if it is quarantined. Compaction jobs ignore a
-    /// quarantined block, and queries skip it with a warning.
+    /// quarantined block, and queries that need it are incomplete.
     #[serde(default, rename = "set_aside", skip_serializing_if = "Option::is_none")]
     pub quarantine_reason: Option<String>,
+    /// Whether an operator has accepted the loss of this quarantined block. Queries then skip it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_loss_acknowledged: bool,
     /// The window lengths of the rollups that lacked this raw block's samples when the block was
     /// quarantined, in milliseconds. Later rollups cannot include these samples either.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -118,6 +121,11 @@ pub struct BlockEntry {
 }
 
 impl BlockEntry {
+    /// Returns whether the block is quarantined, and no operator has accepted its loss.
+    pub fn is_unacknowledged_loss(&self) -> bool {
+        self.quarantine_reason.is_some() && !self.is_loss_acknowledged
+    }
+
     /// Creates the entry for the block that `meta` describes.
     pub fn new(meta: &BlockMeta) -> Self {
         let entry = |f: &crate::FileMeta| FileEntry {
@@ -150,6 +158,7 @@ impl BlockEntry {
             filter: meta.filter.clone(),
             data_version: meta.data_version,
             quarantine_reason: None,
+            is_loss_acknowledged: false,
             missing_rollups: Vec::new(),
             source_version: meta.source_version,
             clean_version: meta.clean_version,
@@ -294,6 +303,7 @@ mod tests {
             filter: None,
             data_version: 0,
             quarantine_reason: None,
+            is_loss_acknowledged: false,
             missing_rollups: Vec::new(),
             source_version: 0,
             clean_version: 0,

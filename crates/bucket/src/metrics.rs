@@ -36,6 +36,8 @@ pub struct Metrics {
     pub(crate) collected: IntCounterVec,
     /// Blocks that this process has quarantined.
     pub(crate) quarantined: IntCounter,
+    /// Quarantined blocks that this process has found, and whose loss is not acknowledged.
+    pub(crate) unacknowledged: IntGauge,
     /// Page lookups in the block file cache, by result: memory, disk, miss.
     pub(crate) cache_pages: IntCounterVec,
     /// Bytes of block files fetched from the bucket into the cache.
@@ -149,6 +151,11 @@ impl Metrics {
             quarantined: s(
                 "varve_catalog_blocks_quarantined_total",
                 "Number of blocks that were found unreadable and quarantined.",
+            ),
+            unacknowledged: gauge(
+                "varve_catalog_unacknowledged_blocks",
+                "Number of quarantined blocks that this process has found, and whose loss is not \
+                 acknowledged.",
             ),
             cache_pages: c(
                 "varve_bucket_cache_pages_total",

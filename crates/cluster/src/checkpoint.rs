@@ -81,7 +81,7 @@ impl Member {
             "the data directory was restored from a backup, removing its replicas from their \
              groups"
         );
-        while let Err(error) = self.remove_own_replicas(own).await? {
+        while let Err(error) = self.remove_own_replicas(own, local_ms).await? {
             self.wait_for_bucket(&error);
             sleep(REPORT_INTERVAL).await;
         }
@@ -94,10 +94,14 @@ impl Member {
 
     /// Removes this node's replicas from their groups in the cluster table, and adopts the new
     /// table. The inner error is a bucket failure that can be retried.
-    async fn remove_own_replicas(&self, own: u64) -> Result<Result<(), Error>, ClusterError> {
+    async fn remove_own_replicas(
+        &self,
+        own: u64,
+        backup_ms: i64,
+    ) -> Result<Result<(), Error>, ClusterError> {
         let now = self.clock.now_ms();
         let remove_restored_replicas =
-            |table: &mut Table| Ok(table.remove_restored_replicas(own, now));
+            |table: &mut Table| Ok(table.remove_restored_replicas(own, backup_ms, now));
         if let Err(error) = self.change(remove_restored_replicas).await {
             return Ok(Err(error));
         }

@@ -448,7 +448,7 @@ impl Cluster {
     }
 
     /// Records in the cluster table that the bucket has lost samples that were shipped since
-    /// `from_ms`, in milliseconds since the epoch. Queries of that time then return a warning.
+    /// `from_ms`, in milliseconds since the epoch. Queries of that time are then incomplete.
     ///
     /// # Errors
     /// Fails if the bucket is unavailable.
@@ -456,12 +456,17 @@ impl Cluster {
         self.0.record_bucket_rollback(from_ms).await
     }
 
-    /// Stops reporting the possible data losses that are recorded for a node.
+    /// Accepts the possible data losses that are recorded for `nodes`. The status lists them as
+    /// acknowledged, together with the losses that `others` describe.
     ///
     /// # Errors
-    /// `NotFound` if there are none, and `Unavailable` if the bucket is unavailable.
-    pub fn acknowledge_loss(&self, node: u64) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.0.acknowledge_loss(node))
+    /// `NotFound` if a node has no loss, and `Unavailable` if the bucket is unavailable.
+    pub fn acknowledge_losses<'a>(
+        &'a self,
+        nodes: &'a [u64],
+        others: &'a [String],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.0.acknowledge_losses(nodes, others))
     }
 
     /// Sets the number of replicas per partition. Returns once the table has changed. The

@@ -72,21 +72,19 @@ impl Member {
             Ok(true)
         };
         self.change(record).await?;
-        // Queries must warn before the caller continues, so give all nodes time to get the table.
+        // Queries must report the loss before the caller continues, so give all nodes time to get the table.
         tokio::time::sleep(3 * REPORT_INTERVAL).await;
         Ok(())
     }
 
-    /// Removes the possible data losses that are recorded for a node.
-    pub(crate) async fn acknowledge_loss(&self, node: u64) -> Result<(), Error> {
-        let acknowledge = |table: &mut Table| {
-            if table.losses.extract_if(.., |loss| loss.node == node).count() == 0 {
-                let text = format!("no data loss is recorded for node {node}");
-                return Err(Error::new(ErrorKind::NotFound, text));
-            }
-            Ok(true)
-        };
-        self.change(acknowledge).await
+    /// See [`Table::acknowledge_losses`].
+    pub(crate) async fn acknowledge_losses(
+        &self,
+        nodes: &[u64],
+        others: &[String],
+    ) -> Result<(), Error> {
+        let now_ms = self.clock.now_ms();
+        self.change(|table: &mut Table| table.acknowledge_losses(nodes, others, now_ms)).await
     }
 
     /// Sets the number of replicas per partition.

@@ -78,17 +78,7 @@ pub(crate) fn table_problems(table: &Table) -> Vec<ClusterProblem> {
         problems.push(problem(summary, "", "start another ingester, or cancel the drain"));
     }
     problems.extend(replication_problem(table));
-    problems.extend(table.losses.iter().map(|loss| {
-        let remedy = format!(
-            "send the samples again if possible, then run: varve cluster acknowledge-loss {}",
-            loss.node
-        );
-        let impact = "queries of this time range return a warning and are not cached";
-        ClusterProblem {
-            runbook: "VarveDataLoss".to_owned(),
-            ..problem(loss.to_string(), impact, &remedy)
-        }
-    }));
+    problems.extend(table.loss_problems());
     problems
 }
 

@@ -5,17 +5,15 @@
 //! format.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use varve_model::date::CivilTime;
 use varve_model::format;
 use varve_wire::nodes::node_label;
 
-use crate::Address;
 use crate::credentials::Secret;
 use crate::replication::may_lose_samples;
+use crate::{AcknowledgedLoss, Address, Loss};
 
 /// The role that hosts partitions.
 pub(crate) const INGESTER: &str = "ingester";
@@ -71,51 +69,9 @@ pub struct Table {
     /// The time ranges in which samples may have been lost.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub losses: Vec<Loss>,
-}
-
-/// A time range in which samples may be permanently lost. A loss is recorded when a node is
-/// forgotten or restored from a backup, and too few other replicas held its samples.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Loss {
-    /// The ID of the node that held the samples, or 0 if the bucket has lost them.
-    pub node: u64,
-    /// The name of that node; may be empty.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub name: String,
-    /// Start of the range, in milliseconds since the epoch; `i64::MIN` if unknown.
-    pub from_ms: i64,
-    /// End of the range, in milliseconds since the epoch.
-    pub to_ms: i64,
-    /// The partitions that held the samples. Only tenants that reach one of them are affected.
-    /// `None` if any tenant may be affected.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub partitions: Option<BTreeSet<u32>>,
-    /// The only affected tenant, if it is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tenant: Option<String>,
-}
-
-impl Loss {
-    /// Creates the record of samples that the bucket has lost.
-    pub fn of_bucket(tenant: Option<String>, from_ms: i64, to_ms: i64) -> Self {
-        Self { node: 0, name: String::new(), from_ms, to_ms, partitions: None, tenant }
-    }
-}
-
-impl fmt::Display for Loss {
-    /// Formats the loss as a warning for users.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let utc = |ms: i64| format!("{}Z", CivilTime::from_unix(ms.div_euclid(1000)));
-        let from = Some(self.from_ms).filter(|from| *from > i64::MIN).map(utc);
-        let from = from.as_deref().unwrap_or("an unknown time");
-        let tenant =
-            self.tenant.as_ref().map(|tenant| format!("of tenant {tenant} ")).unwrap_or_default();
-        write!(f, "samples {tenant}from {from} to {} may be missing: ", utc(self.to_ms))?;
-        match self.node {
-            0 => write!(f, "the bucket was rolled back, for example by a restore from a backup"),
-            node => write!(f, "the disk of {} was lost", node_label(node, &self.name)),
-        }
-    }
+    /// The losses that an operator has accepted. They do not affect queries.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub acknowledged_losses: Vec<AcknowledgedLoss>,
 }
 
 /// The number of partitions over which a tenant's series are spread.
@@ -269,6 +225,7 @@ impl Table {
             reach_since: 0,
             moved_ms: 0,
             losses: Vec::new(),
+            acknowledged_losses: Vec::new(),
         };
         let hosts = info.roles.contains(INGESTER);
         let node = table.admit(info, now_ms);
@@ -418,7 +375,7 @@ impl Table {
     /// timestamps, or `None` if the node had no unshipped samples.
     pub(crate) fn forget_node(&mut self, node: u64, oldest_ms: Option<i64>, now_ms: i64) {
         if let Some(oldest_ms) = oldest_ms {
-            self.record_loss(node, |_| true, (oldest_ms, now_ms));
+            self.record_loss(node, |_| true, (oldest_ms, now_ms), 0);
         }
         self.remove_from_groups(node, |_| true);
         self.nodes.retain(|other| other.number != node);
@@ -426,11 +383,13 @@ impl Table {
 
     /// Records a possible loss for each unshipped group for which `of` returns true, and of which a
     /// majority is gone without `node`. Call this before the node is removed from the groups.
+    /// The node still has the samples that it accepted up to `kept_ms`, which is 0 if it has none.
     fn record_loss(
         &mut self,
         node: u64,
         of: impl Fn(&[Replica]) -> bool,
         (from_ms, to_ms): (i64, i64),
+        kept_ms: i64,
     ) {
         let mut partitions = BTreeSet::new();
         let mut has_any_tenant = self.reach_since == 0;
@@ -454,7 +413,18 @@ impl Table {
         }
         let name = self.node(node).map(|node| node.info.name.clone()).unwrap_or_default();
         let partitions = (!has_any_tenant).then_some(partitions);
-        self.losses.push(Loss { node, name, from_ms, to_ms, partitions, tenant: None });
+        let joined_ms = self.node(node).map(|node| node.since_ms).filter(|_| from_ms == i64::MIN);
+        let accepted_after_ms = joined_ms.map(|joined_ms| joined_ms.max(kept_ms));
+        let tenant = None;
+        self.losses.push(Loss {
+            node,
+            name,
+            from_ms,
+            to_ms,
+            accepted_after_ms,
+            partitions,
+            tenant,
+        });
     }
 
     /// Removes the replicas of a node that was restored from a backup, because they have lost their
@@ -462,12 +432,17 @@ impl Table {
     ///
     /// The node stays in the cluster and keeps the partitions for which it has the only replica.
     /// A possible loss is recorded for those partitions, and for groups of which a majority is gone.
-    /// Its start is unknown, because late samples of any age may have been written after the backup.
-    pub(crate) fn remove_restored_replicas(&mut self, node: u64, now_ms: i64) -> bool {
+    /// Its start is unknown, because late samples may have been written after the time `backup_ms`.
+    pub(crate) fn remove_restored_replicas(
+        &mut self,
+        node: u64,
+        backup_ms: i64,
+        now_ms: i64,
+    ) -> bool {
         if !self.groups().any(|(_, group)| group.iter().any(|replica| replica.node == node)) {
             return false;
         }
-        self.record_loss(node, |_| true, (i64::MIN, now_ms));
+        self.record_loss(node, |_| true, (i64::MIN, now_ms), backup_ms);
         self.remove_from_groups(node, |group| group.len() > 1);
         true
     }
@@ -476,7 +451,7 @@ impl Table {
     /// possible loss of the samples since `oldest_ms`.
     pub(crate) fn remove_replica(&mut self, replica: Replica, oldest_ms: i64, now_ms: i64) {
         let has_replica = |group: &[Replica]| group.contains(&replica);
-        self.record_loss(replica.node, has_replica, (oldest_ms, now_ms));
+        self.record_loss(replica.node, has_replica, (oldest_ms, now_ms), 0);
         self.remove_from_groups(replica.node, has_replica);
     }
 

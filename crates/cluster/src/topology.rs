@@ -8,10 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use crate::placement::first_partitions;
-use crate::table::{
-    FIRST_REPLICA, INGESTER, Loss, Replica, STORE_GATEWAY, Spread, placeholder_address,
-};
-use crate::{Address, Table, TenantRanges};
+use crate::table::{FIRST_REPLICA, INGESTER, Replica, STORE_GATEWAY, Spread, placeholder_address};
+use crate::{Address, Loss, Table, TenantRanges};
 
 /// One version of the topology.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -75,6 +75,14 @@ pub(crate) fn missing_data(warnings: Vec<String>) -> Omissions {
     warnings.into_iter().map(|text| (Omission::IncompleteCluster, text)).collect()
 }
 
+/// Returns whether a warning or an info comes from the evaluation of PromQL. A Prometheus-compatible
+/// server reports missing data with any other warning.
+pub(crate) fn is_promql_annotation(text: &str) -> bool {
+    text.starts_with("PromQL warning: ")
+        || text.starts_with("PromQL info: ")
+        || text.ends_with(" annotations omitted")
+}
+
 impl<T> ListResponse<T> {
     /// Creates the response of a cluster that returns warnings only for missing data.
     pub(crate) fn new(list: T, warnings: Vec<String>) -> Self {
@@ -103,6 +111,16 @@ pub(crate) trait ClusterClient: RemoteEngine {
         range: (TimeRange, RollupNeeds),
         accounting: (&Arc<dyn MemoryBudget>, &ReadStats),
     ) -> Result<ReadResult, Failure>;
+
+    /// Returns the data that [`Self::read`] lacks, but that its protocol cannot report.
+    async fn unreported_omissions(
+        &self,
+        _origin: &Origin,
+        _read: (&[Matcher], TimeRange),
+        _timeout: Duration,
+    ) -> Result<Omissions, Failure> {
+        Ok(Omissions::default())
+    }
 
     /// Lists the label sets of matching series.
     async fn series(

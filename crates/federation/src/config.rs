@@ -34,8 +34,9 @@ pub struct Config {
     pub min_time: Option<Timestamp>,
     /// Time up to which this cluster serves samples to its own queries, in RFC 3339 format.
     pub max_time: Option<Timestamp>,
-    /// Behavior when a cluster is unreachable: `strict` fails the query, and `best-effort` returns
-    /// a result without that cluster's series. A request can override this with `partial_response`.
+    /// Behavior when a result lacks samples, for example of an unreachable cluster or a quarantined
+    /// block: `strict` fails the query, and `best-effort` returns the other samples with a warning. A
+    /// request can override this with `partial_response`.
     pub strategy: Strategy,
     /// Labels that distinguish the servers of an HA pair. These labels are removed from series read
     /// from Prometheus and Thanos clusters, and the resulting duplicate series are merged.
@@ -92,7 +93,7 @@ pub enum Strategy {
     /// The query fails.
     #[default]
     Strict,
-    /// The query succeeds without that cluster's series, and returns a warning.
+    /// The query succeeds without the missing samples, and returns a warning.
     BestEffort,
 }
 

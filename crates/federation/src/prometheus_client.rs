@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -13,14 +14,17 @@ use serde::Deserialize;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 use varve_model::rollup::RollupNeeds;
-use varve_model::{Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, TimeRange};
+use varve_model::{Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, Omissions, TimeRange};
+use varve_promql::engine::Query;
 use varve_promql::source::{MemoryBudget, ReadStats, unlimited_budget};
 
-use crate::client::{ClusterClient, Failure, ListResponse, ReadResult};
+use crate::client::{
+    ClusterClient, Failure, ListResponse, ReadResult, is_promql_annotation, missing_data,
+};
 use crate::external_labels::ExternalLabels;
 use crate::http::HttpClient;
 use crate::lists::{ListQuery, ListResult};
-use crate::selector::{narrow, non_empty};
+use crate::selector::{narrow, non_empty, selector};
 use crate::standard::{Assumptions, Dialect, QueryCall, RemoteEngine, RemoteOutput};
 use crate::{ClusterConfig, ConfigError, Origin};
 
@@ -32,6 +36,8 @@ pub(crate) struct PrometheusClient {
     pub(crate) http: HttpClient,
     /// The result of [`Self::fetch_external_labels`], and the time at which it expires.
     cache: Mutex<Option<(Option<ExternalLabels>, Instant)>>,
+    /// Whether the configuration that was fetched last has a `remote_read` section.
+    has_remote_read: AtomicBool,
 }
 
 #[derive(Deserialize)]
@@ -43,7 +49,11 @@ struct ConfigResponse {
 impl PrometheusClient {
     /// Creates a client without connecting.
     pub(crate) fn new(config: &ClusterConfig) -> Result<Self, ConfigError> {
-        Ok(Self { http: HttpClient::new(config)?, cache: Mutex::default() })
+        Ok(Self {
+            http: HttpClient::new(config)?,
+            cache: Mutex::default(),
+            has_remote_read: AtomicBool::default(),
+        })
     }
 
     /// Returns the server's external labels. A server without the endpoint is assumed to have none,
@@ -71,6 +81,8 @@ impl PrometheusClient {
         let response = self.http.get(origin, "status/config", Vec::new(), TimeRange::ALL, &budget);
         let labels = match response.await {
             Ok(ListResponse { list: (ConfigResponse { yaml }, _), .. }) => {
+                let has_remote_read = yaml.lines().any(|line| line.starts_with("remote_read:"));
+                self.has_remote_read.store(has_remote_read, Ordering::Relaxed);
                 ExternalLabels::from_config(&yaml).map(Some)
             }
             Err(Failure::Unsupported(_)) => Ok(None),
@@ -107,6 +119,28 @@ impl ClusterClient for PrometheusClient {
         // makes the two adjacent, so that they are merged.
         result.series.sort_by(|a, b| a.labels.cmp(&b.labels));
         Ok(result)
+    }
+
+    /// Prometheus drops the warnings of its own `remote_read` stores from a remote read response. A query
+    /// with two steps selects the same series from these stores, and returns their warnings.
+    async fn unreported_omissions(
+        &self,
+        origin: &Origin,
+        (matchers, range): (&[Matcher], TimeRange),
+        timeout: Duration,
+    ) -> Result<Omissions, Failure> {
+        let external = self.external_labels(origin).await?;
+        if !self.has_remote_read.load(Ordering::Relaxed) {
+            return Ok(Omissions::default());
+        }
+        let text = format!("absent({})", selector(&external.widen(matchers)));
+        let first = range.start.saturating_add(1).min(range.end);
+        let query = Query::range(text, first, range.end, range.end.saturating_sub(first));
+        let (query, budget) = (&Query { lookback_ms: Some(1), ..query }, &unlimited_budget());
+        let output = self.http.query(QueryCall { origin, query, timeout, budget }).await?;
+        let mut warnings = output.annotations;
+        warnings.retain(|text| !is_promql_annotation(text));
+        Ok(missing_data(warnings))
     }
 
     async fn series(

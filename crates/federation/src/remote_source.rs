@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, FutureExt};
+use futures::future::{BoxFuture, FutureExt, try_join};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_model::{Error, Labels, Matcher};
 use varve_promql::source::{
@@ -78,12 +78,20 @@ impl SeriesSource for RemoteSeries {
                 Some(matchers) => {
                     let has_pairs = source.may_have_replicas();
                     let read_range = if has_pairs { range_to_read(range) } else { range };
-                    let read = own.call(cluster, range, |cluster| {
-                        own.client(cluster).read(
-                            matchers,
-                            (read_range, selection.rollups.needs),
-                            (&budget, &*reads),
+                    let (needs, accounting) = (selection.rollups.needs, (&budget, &*reads));
+                    let read = own.call(cluster, range, |cluster| async move {
+                        let (client, timeout) = (own.client(cluster), cluster.config.timeout.0);
+                        let (mut result, unreported) = try_join(
+                            client.read(matchers.clone(), (read_range, needs), accounting),
+                            cluster.client.unreported_omissions(
+                                &own.origin,
+                                (&matchers, range),
+                                timeout,
+                            ),
                         )
+                        .await?;
+                        result.omissions.merge(unreported);
+                        Ok(result)
                     });
                     read.await?
                 }

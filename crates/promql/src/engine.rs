@@ -29,7 +29,7 @@ use crate::value::{QueryOutput, ReadEstimate};
 
 /// Version of the encodings of shards and parts, of the kinds of their errors, and of the plan's
 /// node numbering. Increase it when one of them changes.
-const PROTOCOL_VERSION: u32 = 6;
+const PROTOCOL_VERSION: u32 = 7;
 
 /// Returns whether an error is caused by the query and its series, and not by a limit or a failure.
 pub fn is_query_error(error: &Error) -> bool {

@@ -2,11 +2,13 @@
 //! version was used.
 //!
 //! Reads are strict: if a source fails, the request fails. The [`Omissions`] list the exceptions, such
-//! as quarantined blocks and samples that were lost with a node's disk.
+//! as quarantined blocks and samples that were lost with a node's disk. The querier fails a request
+//! with such omissions, unless it allows a partial result.
 //!
 //! Responses that list series or labels are streamed while they are read. Their coverage describes
 //! the sources at the start of the read, and the stream is aborted if a source fails.
 
+use std::collections::BTreeSet;
 use std::num::{NonZeroU64, NonZeroUsize};
 
 use serde::Serialize;
@@ -14,7 +16,7 @@ use varve_block::BlockEntry;
 use varve_cluster::Loss;
 use varve_model::date::CivilTime;
 use varve_model::rollup::Resolutions;
-use varve_model::{LostPeriod, Omission, Omissions, TimeRange};
+use varve_model::{LostPeriod, Omission, Omissions, TenantId, shell};
 
 /// Maximum size of each list in the `X-Varve-Coverage` header, in bytes. Proxies limit the size of
 /// response headers: nginx accepts 4 KiB by default.
@@ -46,26 +48,30 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    /// Records that a block was skipped because it is quarantined for `reason`.
-    pub(crate) fn add_quarantined(&mut self, block: &BlockEntry, reason: &str) {
+    /// Records that a block of `tenant` was skipped because it is quarantined for `reason`.
+    pub(crate) fn add_quarantined(&mut self, tenant: &TenantId, block: &BlockEntry, reason: &str) {
         let (id, from, to) = (block.id, utc(block.min_time), utc(block.max_time));
-        let warning =
+        let loss =
             format!("samples from {from} to {to} are missing: block {id} is quarantined: {reason}");
-        self.omissions.add(Omission::QuarantinedBlock, warning);
+        let arguments = format!("--tenant={}", shell::quote(tenant.as_str()));
+        self.omissions.add(Omission::QuarantinedBlock, with_command(&loss, &arguments));
     }
 
-    /// Records a possible data loss if it overlaps `range`.
-    pub(crate) fn add_loss(&mut self, loss: &Loss, range: TimeRange) {
-        if loss.from_ms <= range.end && loss.to_ms > range.start {
-            let Loss { node, name, from_ms, to_ms, .. } = loss.clone();
-            let period = LostPeriod { node, name, from_ms, to_ms };
-            self.omissions.add(Omission::Lost(period), loss.to_string());
+    /// Records possible data losses. Each message has the command that acknowledges all of them.
+    pub(crate) fn add_losses(&mut self, losses: Vec<Loss>) {
+        let nodes: BTreeSet<u64> = losses.iter().map(|loss| loss.node).collect();
+        let arguments = Vec::from_iter(nodes.iter().map(u64::to_string)).join(" ");
+        for loss in losses {
+            let text = with_command(&loss.to_string(), &arguments);
+            let Loss { node, name, from_ms, to_ms, .. } = loss;
+            self.omissions.add(Omission::Lost(LostPeriod { node, name, from_ms, to_ms }), text);
         }
     }
 
-    /// Records that the catalog is older than the blocks that the ingesters have already released.
-    pub(crate) fn add_rollback(&mut self) {
-        let text = "recent samples may be missing: the catalog in the bucket has been rolled back";
+    /// Records that the catalog is older than the blocks that the ingesters have already released. The
+    /// ingesters soon record the same `loss` in the cluster table.
+    pub(crate) fn add_rollback(&mut self, loss: &Loss) {
+        let text = with_command(&loss.to_string(), &loss.node.to_string());
         self.omissions.add(Omission::RolledBackCatalog, text);
     }
 
@@ -126,6 +132,7 @@ impl Coverage {
                 Omission::CatalogChanges | Omission::ExactValues => {}
             }
         }
+        header.lost.dedup();
         header.missing_clusters.dedup();
         (header.lost, header.more_lost) = truncated(header.lost);
         (header.missing_clusters, header.more_missing_clusters) =
@@ -180,8 +187,13 @@ fn truncated<T: Serialize>(all: impl IntoIterator<Item = T>) -> (Vec<T>, Option<
     (listed, NonZeroUsize::new(more))
 }
 
+/// Appends the command that acknowledges a loss to its description.
+fn with_command(loss: &str, arguments: &str) -> String {
+    format!("{loss}; to accept the loss, run `varve cluster acknowledge-loss {arguments}`")
+}
+
 /// Formats a time in milliseconds since the epoch as a UTC timestamp.
-fn utc(ms: i64) -> String {
+pub(crate) fn utc(ms: i64) -> String {
     format!("{}Z", CivilTime::from_unix(ms.div_euclid(1000)))
 }
 

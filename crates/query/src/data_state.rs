@@ -58,7 +58,8 @@ impl Session {
         let released_at = heads.iter().map(|head| head.released_at).max().unwrap_or(0);
         let released_at = released_at.max(self.released_by_expired_groups().await?);
         if let SeamAction::Repin(version) = seam::check(snapshot.version(), released_at) {
-            snapshot = self.repin_after_release(version).await?;
+            let range = selections.iter().map(|one| one.range).reduce(TimeRange::hull);
+            snapshot = self.repin_after_release(version, range.unwrap_or(TimeRange::ALL)).await?;
         }
         let key = ShippedDataKey::of(&snapshot, selections, previous).await?;
         let previous = previous.filter(|previous| !Arc::ptr_eq(previous, &key));

@@ -108,7 +108,7 @@ impl Session {
         let released_at = heads.iter().map(|p| p.released_at).max().unwrap_or(0);
         let released_at = released_at.max(self.released_by_expired_groups().await?);
         if let SeamAction::Repin(version) = seam::check(snapshot.version(), released_at) {
-            snapshot = self.repin_after_release(version).await?;
+            snapshot = self.repin_after_release(version, range).await?;
             blocks = self.query_blocks(&snapshot, range, request, allowed, &call).await;
         }
         let mut retry = BlockRetry::default();
@@ -121,6 +121,7 @@ impl Session {
         };
         debug_assert!(
             heads.iter().all(|head| head.released_at <= snapshot.version())
+                || range.end < snapshot.complete_until_ms()
                 || self
                     .coverage()
                     .omissions

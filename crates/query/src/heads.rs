@@ -61,11 +61,9 @@ impl Session {
     /// Records the tenant's data losses in the newest topology that overlap `range`.
     pub(crate) fn note_losses(&self, range: TimeRange) {
         let topology = self.reader.topology();
-        let losses = topology.losses(self.tenant.as_str());
-        self.update_coverage(|c| {
-            for loss in losses {
-                c.add_loss(loss, range);
-            }
-        });
+        let losses = topology.losses(self.tenant.as_str()).into_iter();
+        let losses = losses.map(|loss| loss.bounded((self.reader.late_window_ms)(&self.tenant)));
+        let losses = losses.filter(|loss| loss.overlaps(range)).collect();
+        self.update_coverage(|c| c.add_losses(losses));
     }
 }

@@ -16,6 +16,7 @@ use varve_wire::{convert, v1};
 
 use crate::block_request::Purpose;
 use crate::block_retry::BlockRetry;
+use crate::coverage::utc;
 use crate::fan_out::{FanOutResult, SourceCall, SourceResponse};
 use crate::late::LateSeries;
 use crate::select_result::{Extent, ReadOptions, SelectResponses, SelectResult, yield_point};
@@ -78,9 +79,12 @@ impl Session {
             let Account { budget, known, .. } = account;
             let extent = if columns.is_some() { Extent::Windows } else { Extent::Range };
             let (result, _) = SelectResult::new(all, known, (range, extent), &budget).await?;
-            if columns.is_none() && result.has_windows() {
-                let text = "part of this time range has only rollups, so the response lacks most of \
-                            its samples";
+            if let Some(period) = result.rolled_up_period().filter(|_| columns.is_none()) {
+                let (from, to) = (utc(period.start), utc(period.end));
+                let text = format!(
+                    "the period from {from} to {to} has only rollups, so the response lacks most of \
+                     its samples"
+                );
                 self.update_coverage(|c| c.omissions.add(Omission::DownsampledSamples, text));
             }
             let count = result.series_count();

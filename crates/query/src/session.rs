@@ -12,14 +12,17 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use varve_bucket::catalog::{LastKnown, LatestSnapshot, RefreshAhead};
 use varve_bucket::{Catalog, Snapshot};
-use varve_cluster::{Pool, RoleMembers, RoleMembersFn, Topology};
-use varve_model::{Error, ErrorKind, HashRange, TenantId};
+use varve_cluster::{Loss, Pool, RoleMembers, RoleMembersFn, Topology};
+use varve_model::{Error, ErrorKind, HashRange, TenantId, TimeRange};
 use varve_store_rpc::in_process::InProcessSource;
 
 use crate::budget::{Budgets, QueryBudget};
 use crate::leaders::Leaders;
 use crate::series_cache::SeriesCache;
 use crate::{Coverage, Meter, Metrics, QueryConfig, error};
+
+/// A function that returns how old a tenant's samples can be when they arrive, in milliseconds.
+type LateWindowFn = Arc<dyn Fn(&TenantId) -> i64 + Send + Sync>;
 
 /// The entry point for reading the cluster's series. Each process has one.
 #[derive(Clone)]
@@ -34,6 +37,7 @@ pub struct Reader {
     pub(crate) deprioritized: Arc<Mutex<BTreeSet<String>>>,
     /// Returns the live queriers, which evaluate shards.
     pub(crate) queriers: RoleMembersFn,
+    pub(crate) late_window_ms: LateWindowFn,
     pub(crate) meter: Meter,
     pub(crate) series_cache: SeriesCache,
     last_known: Option<Arc<LastKnown>>,
@@ -68,6 +72,7 @@ impl Reader {
             in_process,
             deprioritized,
             queriers: Arc::new(RoleMembers::default),
+            late_window_ms: Arc::new(|_| i64::MAX),
             meter: Meter::default(),
             last_known,
             ahead,
@@ -87,6 +92,16 @@ impl Reader {
     #[must_use]
     pub fn with_queriers(self, queriers: RoleMembersFn) -> Self {
         Self { queriers, ..self }
+    }
+
+    /// Sets the function that returns a tenant's `out_of_order_window` in milliseconds. Without it, a
+    /// loss of unknown start affects all earlier times.
+    #[must_use]
+    pub fn with_late_window(
+        self,
+        window_ms: impl Fn(&TenantId) -> i64 + Send + Sync + 'static,
+    ) -> Self {
+        Self { late_window_ms: Arc::new(window_ms), ..self }
     }
 
     /// Makes the reader save the last known catalog versions in `dir`, and use them while the
@@ -327,9 +342,13 @@ impl Session {
     }
 
     /// Pins a version that contains the samples that the heads have released. If the catalog lacks
-    /// that version, it was rolled back. The newest version is then pinned, and the result is
-    /// incomplete.
-    pub(crate) async fn repin_after_release(&self, version: u64) -> Result<Arc<Snapshot>, Error> {
+    /// that version, it was rolled back. The newest version is then pinned, and a read of
+    /// `range` is incomplete if the lost blocks can have samples in it.
+    pub(crate) async fn repin_after_release(
+        &self,
+        version: u64,
+        range: TimeRange,
+    ) -> Result<Arc<Snapshot>, Error> {
         let error = match self.repin(version).await {
             Ok(snapshot) => return Ok(snapshot),
             Err(error) if error.kind == ErrorKind::NotFound => error,
@@ -338,8 +357,10 @@ impl Session {
         // Boxed, because this rare step would otherwise enlarge the future of every query.
         let reload = Box::pin(self.reader.catalog.reload(&self.tenant));
         let Ok(newest) = reload.await else { return Err(error) };
-        if newest.version() < version {
-            self.update_coverage(Coverage::add_rollback);
+        let from_ms = newest.complete_until_ms();
+        let from_ms = from_ms.saturating_sub((self.reader.late_window_ms)(&self.tenant));
+        if newest.version() < version && range.end >= from_ms {
+            self.update_coverage(|c| c.add_rollback(&Loss::of_bucket(None, from_ms, i64::MAX)));
         }
         Ok(self.remember(&mut *self.pinned.lock().await, newest))
     }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::future;
 use futures::future::BoxFuture;
-use varve_block::{BlockEntry, SourceId};
+use varve_block::{BlockEntry, FilterMatch, FilterQuery, SourceId};
 use varve_bucket::Snapshot;
 use varve_cluster::{Address, rendezvous};
 use varve_model::rollup::{Resolution, Resolutions, ha};
@@ -194,7 +194,10 @@ impl Session {
             // Report only the quarantined blocks whose data is really missing. Raw samples can
             // substitute for a quarantined rollup, and rollups can substitute for a quarantined raw
             // block.
-            quarantined.retain(|b| b.may_match(matchers, &range));
+            quarantined.retain(|b| {
+                b.may_match(matchers, &range)
+                    && FilterQuery::new(matchers).check(b.filter.as_ref()) != FilterMatch::No
+            });
             let (missing, unneeded): (Vec<_>, _) =
                 quarantined.into_iter().partition(|b| match b.resolution {
                     0 => !plan.resolutions.times(b, range).is_empty(),
@@ -224,12 +227,11 @@ impl Session {
         Ok(self.query_planned(plan.replaced(times), &call).await?.parts)
     }
 
-    /// Records the quarantined blocks among `blocks` in the coverage.
+    /// Records the quarantined blocks among `blocks` in the coverage, unless their loss is acknowledged.
     pub(crate) fn note_quarantined(&self, blocks: &[BlockEntry]) {
-        for (block, reason) in
-            blocks.iter().filter_map(|b| Some((b, b.quarantine_reason.as_ref()?)))
-        {
-            self.update_coverage(|c| c.add_quarantined(block, reason));
+        for block in blocks.iter().filter(|block| block.is_unacknowledged_loss()) {
+            let reason = block.quarantine_reason.as_deref().unwrap_or_default();
+            self.update_coverage(|c| c.add_quarantined(&self.tenant, block, reason));
         }
     }
 

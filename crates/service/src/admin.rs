@@ -111,13 +111,17 @@ pub trait Admin: Send + Sync {
     /// Fails under the same conditions as [`Admin::drain`], and if the node is still up.
     async fn forget(&self, node: u64) -> Result<(), Error>;
 
-    /// Stops reporting the possible data loss that was recorded for a node. The change is in the
-    /// cluster table on return.
+    /// Accepts the possible data losses of `nodes`, and the loss of the quarantined blocks of `tenant`.
+    /// The change is durable on return.
     ///
     /// # Errors
-    /// Returns `NotFound` if no loss is recorded for the node, and `Unavailable` if the bucket is
+    /// Returns `NotFound` if a node or the tenant has no such loss, and `Unavailable` if the bucket is
     /// unavailable.
-    async fn acknowledge_loss(&self, node: u64) -> Result<(), Error>;
+    async fn acknowledge_loss(
+        &self,
+        nodes: Vec<u64>,
+        tenant: Option<TenantId>,
+    ) -> Result<(), Error>;
 
     /// Sets the number of replicas per partition. Returns once the change is recorded, not when the
     /// partitions have moved.

@@ -4,15 +4,17 @@ use futures::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
 use varve_model::{Exemplar, Labels};
 use varve_promql::parse::parse_expr_within;
-use varve_service::{SeriesExemplars, parse_request};
+use varve_service::{ClusterOptions, SeriesExemplars, parse_request};
 use varve_wire::thanos::exemplars_response::Result as Frame;
 use varve_wire::thanos::exemplars_server::Exemplars;
 use varve_wire::thanos::{
-    self, ExemplarData, ExemplarsRequest, ExemplarsResponse, LabelSet, to_thanos_labels,
+    self, ExemplarData, ExemplarsRequest, ExemplarsResponse, LabelSet, PartialResponseStrategy,
+    to_thanos_labels,
 };
 
 use crate::Endpoint;
 use crate::endpoint::{respond, to_status};
+use crate::store::missing_samples;
 
 type Frames = BoxStream<'static, Result<ExemplarsResponse, Status>>;
 
@@ -25,7 +27,8 @@ impl Exemplars for Endpoint {
         request: Request<ExemplarsRequest>,
     ) -> Result<Response<Frames>, Status> {
         let tenant = self.tenant(&request)?;
-        let ExemplarsRequest { query, start, end, .. } = request.into_inner();
+        let ExemplarsRequest { query, start, end, partial_response_strategy } =
+            request.into_inner();
         let (options, memory) =
             (self.querier.parse_options(), self.requests.admit(tenant.as_str()));
         let parse = |memory: &_| parse_expr_within(&query, &options, memory);
@@ -38,9 +41,11 @@ impl Exemplars for Endpoint {
             return Ok(Response::new(stream::empty().boxed()));
         }
         let range = self.raw_range(&tenant, (start, end)).await?;
-        let response = self.querier.exemplars(tenant.clone(), selectors, range, Default::default());
+        let allows_partial = partial_response_strategy == PartialResponseStrategy::Warn as i32;
+        let clusters = ClusterOptions::with_partial_response(allows_partial);
+        let response = self.querier.exemplars(tenant.clone(), selectors, range, clusters);
         let response = response.await.map_err(to_status)?;
-        let warnings = response.warnings.into_iter().map(Frame::Warning);
+        let warnings = missing_samples(&response.omissions).into_iter().map(Frame::Warning);
         let labels = |labels: &Labels| Some(LabelSet { labels: to_thanos_labels(labels) });
         let exemplar = |one: &Exemplar| thanos::Exemplar {
             labels: labels(&one.labels),

@@ -6,16 +6,19 @@ use std::sync::Arc;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tonic::{Request, Response, Status};
 use varve_model::{
-    Column, Error, ErrorKind, Labels, Matcher, Series, TenantId, TimeRange, TimeRanges,
+    Column, Error, ErrorKind, Labels, Matcher, Omissions, Series, Severity, TenantId, TimeRange,
+    TimeRanges,
 };
 use varve_promql::source::{DecodedBatch, Reservation};
-use varve_service::{Batches, QueryResponse, ResponseMemory, SamplesQuery, SeriesQuery};
+use varve_service::{
+    Batches, ClusterOptions, QueryResponse, ResponseMemory, SamplesQuery, SeriesQuery,
+};
 use varve_tsdb::StartTimestamps;
 use varve_wire::thanos::series_response::Result as Frame;
 use varve_wire::thanos::store_server::Store;
 use varve_wire::thanos::{
     self, AggrChunk, LabelNamesRequest, LabelNamesResponse, LabelValuesRequest,
-    LabelValuesResponse, SeriesRequest, SeriesResponse, to_thanos_labels,
+    LabelValuesResponse, PartialResponseStrategy, SeriesRequest, SeriesResponse, to_thanos_labels,
 };
 
 use crate::Endpoint;
@@ -97,7 +100,8 @@ impl Store for Endpoint {
         // value if the request has no matchers or if at least one series matches.
         let mut warnings = Vec::new();
         let has_value = query.selectors.is_empty() || {
-            let query = SeriesQuery { limit: 1, ..query };
+            let clusters = ClusterOptions::with_partial_response(true);
+            let query = SeriesQuery { limit: 1, clusters, ..query };
             let (any, series_warnings, _) =
                 collect_list(self.querier.series(tenant, query).await).await?;
             warnings = series_warnings;
@@ -118,13 +122,12 @@ impl Endpoint {
     ) -> Result<(Frames, Option<ResponseMemory>), Status> {
         let range = self.raw_range(&tenant, (request.min_time, request.max_time)).await?;
         let query = SamplesQuery {
+            partial_response: Some(allows_partial(&request)),
             label_rewriter: Some(self.relabeler(request.without_replica_labels)),
             ..SamplesQuery::new(matchers, range)
         };
         let read = self.querier.read(tenant, query).await.map_err(to_status)?;
-        // Thanos fails a strict query for any warning, so only missing samples get one.
-        let incomplete = read.omissions.require_complete().err();
-        let incomplete = incomplete.map(|error| Ok(Frame::Warning(error.message)));
+        let warnings = missing_samples(&read.omissions).into_iter().map(Frame::Warning).map(Ok);
         let series = read.batches.map_ok(|mut batch| {
             remove_estimates(&mut batch);
             let frames: Vec<_> = batch.series.iter().map(series).collect();
@@ -133,7 +136,7 @@ impl Endpoint {
                 let _reservation = &batch.reserved;
             })
         });
-        let frames = stream::iter(incomplete).chain(series.try_flatten());
+        let frames = stream::iter(warnings).chain(series.try_flatten());
         let frames = frames.map(|frame| response(frame.map_err(to_status)?));
         Ok((frames.boxed(), Some(ResponseMemory::new(read.budget))))
     }
@@ -147,9 +150,10 @@ impl Endpoint {
     ) -> Result<(Frames, Option<ResponseMemory>), Status> {
         let query =
             self.series_query(&tenant, matchers, (request.min_time, request.max_time)).await?;
+        let clusters = ClusterOptions::with_partial_response(allows_partial(&request));
         let name = self.relabeler(request.without_replica_labels);
-        let (all, warnings, memory) =
-            collect_list(self.querier.series(tenant, query).await).await?;
+        let found = self.querier.series(tenant, SeriesQuery { clusters, ..query }).await;
+        let (all, warnings, memory) = collect_list(found).await?;
         // Sort when the stream is first polled, which happens off the serving threads.
         let series = stream::once(async move {
             let mut all: Vec<Labels> = all.into_iter().map(|labels| name(&labels)).collect();
@@ -186,6 +190,19 @@ impl Endpoint {
         let selectors = Some(matchers).filter(|all| !all.is_empty()).into_iter().collect();
         Ok(SeriesQuery { selectors, range, ..SeriesQuery::default() })
     }
+}
+
+/// Returns whether a request accepts a result that lacks samples and has a warning.
+fn allows_partial(request: &SeriesRequest) -> bool {
+    !request.partial_response_disabled
+        && request.partial_response_strategy == PartialResponseStrategy::Warn as i32
+}
+
+/// Returns the warnings of a response. Thanos fails a strict query for any warning, so only missing
+/// samples get one.
+pub(crate) fn missing_samples(omissions: &Omissions) -> Vec<String> {
+    let missing = omissions.iter().filter(|(kind, _)| kind.severity() == Severity::Missing);
+    missing.map(|(_, text)| text.to_owned()).collect()
 }
 
 /// Removes the samples of imported rollups, which Thanos would mistake for raw samples.
@@ -234,7 +251,8 @@ fn series(series: &Series) -> Result<Frame, Error> {
 async fn collect_list<T>(
     response: Result<QueryResponse<Batches<T>>, Error>,
 ) -> Result<(Vec<T>, Vec<String>, Option<ResponseMemory>), Status> {
-    let QueryResponse { value, warnings, .. } = response.map_err(to_status)?;
+    let QueryResponse { value, omissions, .. } = response.map_err(to_status)?;
+    let warnings = missing_samples(&omissions);
     let batches: Vec<(Vec<T>, Reservation)> = value.try_collect().await.map_err(to_status)?;
     let (batches, reserved): (Vec<_>, Vec<_>) = batches.into_iter().unzip();
     Ok((batches.into_iter().flatten().collect(), warnings, ResponseMemory::holding(reserved)))

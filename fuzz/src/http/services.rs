@@ -156,7 +156,7 @@ stub! {
         cancel_query(Option<TenantId>, &str) -> ();
         drain(u64, bool) -> ();
         forget(u64) -> ();
-        acknowledge_loss(u64) -> ();
+        acknowledge_loss(Vec<u64>, Option<TenantId>) -> ();
         set_replication_factor(u64) -> ();
         deletions(TenantId) -> Vec<DeletionReceipt>;
         past_deletions(TenantId) -> Arc<[Deletion]>;

@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use ulid::Ulid;
 use varve_block::BlockEntry;
-use varve_bucket::catalog::Damage;
 use varve_model::{Error, ErrorKind, TenantId};
 
 use crate::Compactor;
@@ -96,11 +95,8 @@ impl Compactor {
     /// Updates the damage of the tenant in the status and the metrics.
     pub(crate) async fn report_damage(&self, tenant: &TenantId) -> Result<(), Error> {
         self.catalog.check_damage(tenant).await?;
-        let counts = self.catalog.damage().into_iter().map(|(_, damage)| match damage {
-            Damage::QuarantinedBlocks(count) => count,
-            Damage::UnreadableCatalog(_) => 0,
-        });
-        self.metrics.quarantined.set(i64::try_from(counts.sum::<usize>()).unwrap_or(i64::MAX));
+        let count = self.catalog.unacknowledged_blocks();
+        self.metrics.quarantined.set(i64::try_from(count).unwrap_or(i64::MAX));
         Ok(())
     }
 }

@@ -261,10 +261,12 @@ pub fn damage_problems(catalog: &Catalog) -> Vec<Problem> {
             group: "tenants have quarantined blocks",
             runbook: "VarveBlocksQuarantined",
             summary: format!("tenant {tenant} has {count} quarantined block(s)"),
-            impact: "queries of their time range return incomplete results with a warning",
+            impact: "queries that need these blocks fail, unless they allow a partial result",
             remedy: format!(
-                "find them with `varve tools bucket ls --tenants {tenant}` and restore their \
-                 files; intact blocks are released automatically"
+                "find them with `varve tools bucket ls --tenants {0}` and restore their files; \
+                 intact blocks are released automatically. To accept the loss, run: varve cluster \
+                 acknowledge-loss --tenant={0}",
+                varve_model::shell::quote(tenant.as_str())
             ),
         },
         Damage::UnreadableCatalog(error) => Problem {

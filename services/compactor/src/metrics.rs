@@ -90,7 +90,8 @@ impl Metrics {
             quarantined: gauge(
                 registry,
                 "varve_compactor_quarantined_blocks",
-                "Number of blocks of all tenants that are currently quarantined.",
+                "Number of blocks of all tenants that are quarantined, and whose loss is not \
+                 acknowledged.",
             )?,
             stranded: gauge(
                 registry,

@@ -9,9 +9,9 @@ use std::time::Instant;
 use futures::FutureExt;
 use futures::stream::{self, StreamExt};
 use tokio::sync::Semaphore;
-use varve_model::Error;
+use varve_model::{Error, ErrorKind, Matcher};
 use varve_promql::engine::{Cancel, Engine, Query};
-use varve_promql::source::{Delegate, MemoryBudget, PartOutputs};
+use varve_promql::source::{Delegate, MemoryBudget, PartOutputs, Selection};
 use varve_promql::value::QueryOutput;
 use varve_query::{Session, SessionSource, ShardService};
 
@@ -27,6 +27,8 @@ pub(crate) struct LocalEvaluator {
     pub(crate) cache: Option<Arc<ResultsCache>>,
     pub(crate) session: Arc<Session>,
     pub(crate) series: Arc<SessionSource>,
+    /// The matchers of the selections that several parts of one query have in common.
+    pub(crate) common_matchers: Vec<Arc<[Matcher]>>,
     pub(crate) cancel: Cancel,
     pub(crate) deadline: Instant,
     /// The limit on the tenants that one request evaluates at a time.
@@ -40,8 +42,17 @@ impl LocalEvaluator {
         if parts.len() < 2 {
             return self.clone();
         }
-        let selections = parts.iter().flat_map(|part| self.engine.selections(part));
-        Self { series: self.series.sharing(selections.collect()), ..self.clone() }
+        let selections: Vec<_> = parts.iter().map(|part| self.engine.selections(part)).collect();
+        let series = self.series.sharing(selections.concat());
+        let (mut earlier, mut common_matchers) = (Vec::new(), Vec::new());
+        for of_part in selections {
+            let own = of_part.into_iter().filter(|one| series.is_shared(one));
+            let own: Vec<_> = own.map(|one| (one.range, one.matchers)).collect();
+            let repeated = own.iter().filter(|read| earlier.contains(*read));
+            common_matchers.extend(repeated.map(|(_, matchers)| Arc::clone(matchers)));
+            earlier.extend(own);
+        }
+        Self { series, common_matchers, ..self.clone() }
     }
 
     /// Evaluates a query on the polling thread.
@@ -64,7 +75,18 @@ impl LocalEvaluator {
         let (series, cancel) = (Arc::clone(&self.series), self.cancel.clone());
         let budget: Arc<dyn MemoryBudget> = self.session.budget();
         let remaining = self.deadline.saturating_duration_since(Instant::now());
+        let is_common = |one: &Selection| self.common_matchers.contains(&one.matchers);
+        let shares_read = !self.common_matchers.is_empty()
+            && self.engine.selections(&query).iter().any(is_common);
         let run = async {
+            // The shards of different parts cannot share a read, so they are the last resort.
+            if shares_read {
+                let (series, budget) = (Arc::clone(&series), Arc::clone(&budget));
+                match Box::pin(self.engine.run(&query, series, budget, cancel.clone())).await {
+                    Err(error) if error.kind == ErrorKind::ExecutionLimit => {}
+                    result => return result,
+                }
+            }
             match self.shards.sharder(&self.series, remaining) {
                 Some(sharder) => {
                     self.engine.run_sharded(&query, series, sharder, budget, cancel).await

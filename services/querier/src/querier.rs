@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures::stream::{self, BoxStream, StreamExt};
 use varve_federation::{ListSource, decode_parts};
-use varve_model::{Error, Labels, METRIC_NAME, Matcher, Metadata, TenantId, TimeRange};
+use varve_model::{Error, Labels, METRIC_NAME, Matcher, Metadata, Omission, TenantId, TimeRange};
 use varve_promql::engine::{EngineOptions, Query};
 use varve_promql::explain::PlanNode;
 use varve_promql::value::{QueryValue, ReadEstimate};
@@ -24,7 +24,7 @@ use crate::activity::CurrentRequest;
 use crate::admission::Subject;
 use crate::limits::{exceeds, lower, read_limits, timeout_of};
 use crate::run::{Evaluation, with_timeout};
-use crate::sources::with_coverage;
+use crate::sources::{check_complete, with_coverage};
 use crate::{Service, cardinality};
 
 /// Prometheus' warning for a cost estimate that cannot include all selectors.
@@ -289,7 +289,8 @@ impl Querier for Service {
     }
 
     async fn read(&self, tenant: TenantId, query: SamplesQuery) -> Result<SeriesStream, Error> {
-        let SamplesQuery { selectors, range, label_rewriter, rollup_columns } = query;
+        let SamplesQuery { selectors, range, label_rewriter, rollup_columns, partial_response } =
+            query;
         let this = &self.admit("read", &tenant, Subject::Selectors(&selectors, Some(range)))?;
         this.instrumented("read", &tenant, async {
             this.require_stored_tenant("remote read")?;
@@ -300,6 +301,12 @@ impl Querier for Service {
             let session = this.reader.session(tenant.clone());
             let (series, batches) =
                 session.sorted(&selectors, (range, rollup_columns), label_rewriter).await?;
+            let coverage = session.coverage();
+            // A remote read client cannot be warned that it has received only the kept samples.
+            let is_downsampled =
+                coverage.omissions.iter().any(|(kind, _)| *kind == Omission::DownsampledSamples);
+            let requested = partial_response.or(is_downsampled.then_some(false));
+            check_complete(&coverage.omissions, this.allows_partial(requested))?;
             let (limits, mut samples) = (read_limits(this.limits_of(&tenant)), 0);
             if exceeds(series as u64, limits.series) {
                 return Err(limits.series_error());
@@ -321,7 +328,6 @@ impl Querier for Service {
                 }
                 result
             });
-            let coverage = session.coverage();
             Ok(SeriesStream {
                 batches: batches.boxed(),
                 budget: session.budget(),
@@ -339,7 +345,7 @@ impl Querier for Service {
         range: TimeRange,
     ) -> Result<SeriesStream, Error> {
         if self.others.is_none() {
-            return self.read(tenant, SamplesQuery::new(matchers, range)).await;
+            return self.read(tenant, SamplesQuery::new(matchers, range).allowing_partial()).await;
         }
         let selectors = Subject::Selectors(slice::from_ref(&matchers), Some(range));
         let this = &self.admit("read", &tenant, selectors)?;
@@ -372,7 +378,7 @@ impl Querier for Service {
                 .into_iter()
                 .map(|(labels, exemplars)| SeriesExemplars { labels, exemplars })
                 .collect();
-            Ok(sources.with_coverage(series))
+            sources.checked(series)
         })
         .await
     }
@@ -385,16 +391,21 @@ impl Querier for Service {
         let this =
             &self.admit("series", &tenant, Subject::Selectors(&query.selectors, query.range))?;
         this.record_list(&tenant, &query.selectors);
-        if this.has_multiple_sources() {
+        let allows_partial = this.allows_partial(query.clusters.partial_response);
+        let response = if this.has_multiple_sources() {
             let list = |all: Arc<dyn ListSource>, query, budget| all.series(query, budget);
-            return this.instrumented("series", &tenant, this.list_all(&tenant, query, list)).await;
-        }
-        let SeriesQuery { selectors, range, limit, .. } = query;
-        let range = range.unwrap_or(TimeRange::ALL);
-        this.list("series", this.reader.session(tenant), |session, to| async move {
-            session.series(&selectors, range, limit, &to).await
-        })
-        .await
+            this.instrumented("series", &tenant, this.list_all(&tenant, query, list)).await?
+        } else {
+            let SeriesQuery { selectors, range, limit, .. } = query;
+            let range = range.unwrap_or(TimeRange::ALL);
+            this.list("series", this.reader.session(tenant), |session, to| async move {
+                session.series(&selectors, range, limit, &to).await?;
+                // A read that moves to a newer catalog version can find damage after its first batch.
+                check_complete(&session.coverage().omissions, allows_partial)
+            })
+            .await?
+        };
+        check_complete(&response.omissions, allows_partial).map(|()| response)
     }
 
     async fn labels(

@@ -80,11 +80,11 @@ impl Service {
                 let run = sources.evaluate(self, &evaluation, query.clone());
                 self.on_own_thread(&tenant, &evaluation, run)
             };
-            sources.with_restarts(evaluate).await
+            sources.checked(sources.with_restarts(evaluate).await?)
         };
         let span = spans::query(&tenant, &query);
         let outcome = span.clone().instrument_result(with_timeout("query", limit, work)).await;
-        let cost = outcome.as_ref().map(|output| output.stats.clone()).unwrap_or_default();
+        let cost = outcome.as_ref().map(|found| found.value.stats.clone()).unwrap_or_default();
         span.set_seconds("varve.queue_seconds", waited);
         spans::record_stats(&span, &cost);
         let per_step = stats == Stats::All && self.engine.options().per_step_stats;
@@ -97,13 +97,13 @@ impl Service {
             log.add((&tenant, &*self.caller), &query, error, &render(false));
         }
         let stats = (stats != Stats::None).then(|| render(per_step));
-        let output = outcome?;
+        let (output, response) = outcome?.split();
         let (warnings, infos) = (output.warnings(&query.text), output.infos(&query.text));
         let QueryOutput { value, plan: analysis, .. } = output;
         // The engine has released its reservations, and the client has yet to receive the result.
         let budget: Arc<dyn MemoryBudget> = sources.session().budget();
         let reservation = Some(Arc::new(Reservation::new(&budget, value.memory())?));
-        let mut response = sources.with_coverage(value);
+        let mut response = response.with_value(value);
         // Warnings about missing data come first, because the API truncates the list.
         response.warnings.extend(warnings);
         response.infos.extend(infos);

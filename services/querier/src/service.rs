@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use prometheus::{PullingGauge, Registry};
 use varve_bucket::Bucket;
-use varve_federation::{Federation, SourceLabel};
+use varve_federation::{Federation, SourceLabel, Strategy};
 use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::engine::{Engine, EngineOptions};
 use varve_query::{Cost, Reader, ShardService};
@@ -50,6 +50,8 @@ pub struct Service {
     pub(crate) request: Option<Arc<TrackedRequest>>,
     /// The federated clusters.
     pub(crate) others: Option<Arc<Federation>>,
+    /// Whether a result may lack samples if its request does not specify that.
+    pub(crate) strategy: Strategy,
     /// The label that federated queries add to the local series.
     pub(crate) own_label: Option<Arc<SourceLabel>>,
     /// The tenants of a multi-tenant request. If empty, the request's own tenant is read.
@@ -81,7 +83,7 @@ pub fn start(
     config: Config,
     limits: Arc<dyn CostLimits>,
     tenant_registry: Arc<TenantRegistry>,
-    (reader, federation): (Reader, Option<Arc<Federation>>),
+    (reader, federation, strategy): (Reader, Option<Arc<Federation>>, Strategy),
     selector_store: (Bucket, PathBuf),
     clock: Arc<dyn Clock>,
     registry: &Registry,
@@ -146,6 +148,7 @@ pub fn start(
             .cloned()
             .map(Arc::new),
         others: federation,
+        strategy,
         tenants: Arc::default(),
     }))
 }

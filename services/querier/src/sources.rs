@@ -9,9 +9,9 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use varve_federation::{
     DividedSource, Evaluator, ExecuteReport, Exemplars, FamilyMetadata, ListFuture, ListQuery,
     ListResult, ListSource, ListUnion, MergedLists, Origin, Request, RequestOptions, SourceLabel,
-    Store, Stores,
+    Store, Stores, Strategy,
 };
-use varve_model::{Error, Labels, Matcher, TenantId, TimeRange};
+use varve_model::{Error, Labels, Matcher, Omissions, Severity, TenantId, TimeRange};
 use varve_promql::engine::Query;
 use varve_promql::source::{MemoryBudget, Reservation, SeriesSource};
 use varve_promql::value::QueryOutput;
@@ -27,6 +27,8 @@ pub(crate) struct Sources {
     tenants: Vec<Source>,
     /// The request to the clusters that all tenants share, if several tenants are read.
     shared_clusters: Option<Arc<Request>>,
+    /// Whether the result may lack samples.
+    allows_partial: bool,
 }
 
 /// The series sources of one tenant.
@@ -51,6 +53,7 @@ impl Source {
             cache: service.cache.clone().filter(|_| may_cache),
             session: Arc::clone(&self.session),
             series: self.shared.clone().unwrap_or_else(|| self.session.source_for(Vec::new())),
+            common_matchers: Vec::new(),
             cancel: evaluation.cancel.clone(),
             deadline: evaluation.deadline,
             tenant_slots: Arc::clone(&evaluation.tenant_slots),
@@ -71,6 +74,19 @@ fn response<T>(coverage: Coverage, value: T) -> QueryResponse<T> {
         omissions: coverage.omissions,
         ..QueryResponse::from(value)
     }
+}
+
+/// Fails if a result lacks samples, unless `allows_partial` is set. The error has the first cause.
+pub(crate) fn check_complete(omissions: &Omissions, allows_partial: bool) -> Result<(), Error> {
+    let mut missing = omissions.iter().filter(|(kind, _)| kind.severity() == Severity::Missing);
+    let Some((_, cause)) = missing.next().filter(|_| !allows_partial) else { return Ok(()) };
+    let others = match missing.count() {
+        0 => String::new(),
+        count => format!(" in {} places", count + 1),
+    };
+    Err(Error::execution(format!(
+        "the result is incomplete{others} (partial_response=true allows a partial result): {cause}"
+    )))
 }
 
 impl Service {
@@ -101,8 +117,9 @@ impl Service {
 
     /// Starts the requests of `tenants` to the federated clusters.
     fn with_clusters(&self, mut tenants: Vec<Source>, clusters: &ClusterOptions) -> Sources {
+        let allows_partial = self.allows_partial(clusters.partial_response);
         let Some(federation) = &self.others else {
-            return Sources { tenants, shared_clusters: None };
+            return Sources { tenants, shared_clusters: None, allows_partial };
         };
         let ClusterOptions { partial_response, replica_labels, local_history } = clusters;
         let access = &self.caller.access_matchers;
@@ -129,7 +146,12 @@ impl Service {
         for one in &mut tenants {
             one.others = Some(request(slice::from_ref(&one.tenant), stores));
         }
-        Sources { tenants, shared_clusters }
+        Sources { tenants, shared_clusters, allows_partial }
+    }
+
+    /// Returns whether a result may lack samples, given the choice of its request.
+    pub(crate) fn allows_partial(&self, requested: Option<bool>) -> bool {
+        requested.unwrap_or(self.strategy == Strategy::BestEffort)
     }
 
     /// Returns whether requests read several tenants or federated clusters.
@@ -282,6 +304,12 @@ impl Sources {
                 return result;
             }
         }
+    }
+
+    /// Like [`Self::with_coverage`], but fails if samples are missing and the request does not allow that.
+    pub(crate) fn checked<T>(&self, value: T) -> Result<QueryResponse<T>, Error> {
+        let response = self.with_coverage(value);
+        check_complete(&response.omissions, self.allows_partial).map(|()| response)
     }
 
     /// Wraps a result in a response with the combined coverage of all sources.

@@ -60,11 +60,6 @@ impl Scope<'_> {
         self.strategy == Strategy::Warn
     }
 
-    /// Fails if a query result is incomplete and the strategy is `abort`.
-    fn check_complete(self, response: &QueryResponse<QueryValue>) -> Result<(), Error> {
-        if self.allows_partial() { Ok(()) } else { response.omissions.require_complete() }
-    }
-
     /// Adds the `for_each` label, if there is one, to the labels of a result.
     fn add_label(self, labels: &mut Labels) {
         if let Some(ForEachValue { label, value }) = self.each {
@@ -72,10 +67,8 @@ impl Scope<'_> {
         }
     }
 
-    /// Converts a query response to samples. Fails if the result is incomplete and the strategy is
-    /// `abort`.
+    /// Converts a query response to samples.
     fn result(self, response: QueryResponse<QueryValue>) -> Result<RuleResult, Error> {
-        self.check_complete(&response)?;
         let mut samples = match response.value {
             QueryValue::Vector(samples) => samples,
             QueryValue::Scalar { time_ms, value } => {
@@ -159,7 +152,6 @@ impl Storage {
             self.reader(scope.tenant, scope.sources, uncached)?;
         let query = internal_query(&*querier, &tenant, text, end, scope.allows_partial())?.query;
         let response = querier.range(tenant, RangeQuery { query, start, end, step }).await?;
-        scope.check_complete(&response)?;
         let QueryValue::Matrix(mut series) = response.value else {
             return Err(Error::execution("range query result is not a matrix"));
         };

@@ -33,7 +33,8 @@ impl StoredSeries {
         range: TimeRange,
         mut visit: impl FnMut(&Series) + Send,
     ) -> Result<bool, Error> {
-        let query = SamplesQuery::new([matchers, self.server.to_vec()].concat(), range);
+        let query =
+            SamplesQuery::new([matchers, self.server.to_vec()].concat(), range).allowing_partial();
         let (mut stream, mut count) = (self.querier.read(self.tenant.clone(), query).await?, 0);
         while count < MAX_SERIES
             && let Some(batch) = stream.batches.try_next().await?

@@ -69,10 +69,15 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         server: ServerFlags,
     },
-    /// Accept a possible data loss. Queries of its time range no longer return a warning.
+    /// Accept a data loss. Queries of its time range then succeed with the remaining samples,
+    /// and `varve cluster status` continues to list the loss.
     AcknowledgeLoss {
-        /// ID of the node whose disk was lost, as shown by `varve cluster status`.
-        node: u64,
+        /// IDs of the nodes whose disks were lost, or 0 for a restored bucket.
+        #[arg(value_name = "NODE", required_unless_present = "tenant")]
+        nodes: Vec<u64>,
+        /// Accept the loss of the blocks of this tenant that are currently quarantined.
+        #[arg(long)]
+        tenant: Option<String>,
         #[command(flatten)]
         server: ServerFlags,
     },
@@ -146,8 +151,9 @@ impl ClusterCommand {
                 commands::forget(&server.client()?, &node, yes).await
             }
             Self::Recover { yes, server } => commands::recover(&server.client()?, yes).await,
-            Self::AcknowledgeLoss { node, server } => {
-                commands::acknowledge_loss(&server.client()?, node).await
+            Self::AcknowledgeLoss { nodes, tenant, server } => {
+                let tenant = tenant.as_deref().map(TenantId::new).transpose()?;
+                commands::acknowledge_loss(&server.client()?, &nodes, tenant.as_ref()).await
             }
             Self::SetReplication { factor, server } => {
                 commands::set_replication(&server.client()?, factor).await

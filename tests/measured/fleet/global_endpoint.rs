@@ -140,7 +140,8 @@ fn check(actual: &Response, expected: &Response, is_partial: bool) -> Result<Out
     let names_cluster = |text: &Value| text.as_str().is_some_and(|text| text.contains(&name));
     let invalid = format!("status {}, coverage {coverage}: {}", actual.status, actual.body);
     if actual.status != 200 {
-        let is_valid = actual.status >= 500 && names_cluster(&body["error"]);
+        let is_valid = (actual.status >= 500 || (actual.status == 422 && !is_partial))
+            && names_cluster(&body["error"]);
         return is_valid.then_some(Outcome::Failed).ok_or(invalid);
     }
     if coverage["complete"] != true {

@@ -74,10 +74,11 @@ fn write(varve: &Varve, metric: &str, time_ms: i64) {
     });
 }
 
-/// Queries the number of samples of `metric` in the last 100 days.
+/// Queries the number of samples of `metric` in the last 100 days, and allows a partial result.
 fn query(varve: &Varve, metric: &str) -> Response {
     let query = format!("sum(count_over_time({metric}[100d]))");
-    Client::new(TENANT, TIMEOUT).get_uncached(&varve.url("/api/v1/query"), &[("query", &query)])
+    let params = [("query", &*query), ("partial_response", "true")];
+    Client::new(TENANT, TIMEOUT).get_uncached(&varve.url("/api/v1/query"), &params)
 }
 
 /// Returns the number of samples of `metric`, and the response's warnings.

@@ -80,14 +80,25 @@ impl<'a> Checker<'a> {
         (0..stores.len()).any(|at| Detail::of(stores[at].data) < needs || is_divided(at))
     }
 
+    /// Returns whether a request accepts a result that lacks samples.
+    pub(super) fn allows_partial(&self, request: &Request) -> bool {
+        request
+            .get("partial_response")
+            .map_or(self.topology.is_best_effort, |value| value == "true")
+    }
+
     /// Returns whether `error` is the correct response to the fault.
     pub(super) fn explains(&self, error: &str, allows_partial: bool) -> bool {
-        let Some(Fault::Unreachable(at)) = self.fault else { return false };
-        !allows_partial
-            && error.contains(&format!(
-                "failed to read from cluster region=\"{}\"",
-                self.topology.stores[at].region
-            ))
+        let cluster = |at: usize| format!("cluster region=\"{}\"", self.topology.stores[at].region);
+        let names_fault = self.fault.is_some_and(|fault| match fault {
+            Fault::Unreachable(at) => {
+                error.contains(&format!("failed to read from {}", cluster(at)))
+            }
+            Fault::Incomplete(at) => {
+                error.contains("is quarantined") && (at == 0 || error.contains(&cluster(at)))
+            }
+        });
+        !allows_partial && (names_fault || self.blames_earlier_build(error))
     }
 
     /// Returns whether `text` reports that an earlier release has sent its rollups without their aggregates.
@@ -107,10 +118,8 @@ impl<'a> Checker<'a> {
     ) -> Result<(), String> {
         request.reader.check_hidden(&response.body)?;
         let mut json = response.json();
+        let allows_partial = self.allows_partial(request);
         if response.status != 200 {
-            let allows_partial = request
-                .get("partial_response")
-                .map_or(self.topology.is_best_effort, |value| value == "true");
             let error = json["error"].as_str().unwrap_or(&response.body);
             let views = [None, self.fault].map(|fault| View { fault, ..request.view() });
             let is_expected = self.explains(error, allows_partial)
@@ -121,6 +130,11 @@ impl<'a> Checker<'a> {
             } else {
                 Err(format!("status {}: {error}", response.status))
             };
+        }
+        // Only a label lookup, whose result is a list of strings, may be incomplete without permission.
+        let is_lookup = json["data"].as_array().is_some_and(|all| all.iter().all(Value::is_string));
+        if response.coverage()["complete"] == false && !allows_partial && !is_lookup {
+            return Err(format!("an incomplete read has succeeded: {}", response.coverage()));
         }
         let infos = json["infos"].to_string();
         let claim = Claim {

@@ -155,6 +155,19 @@ impl Run<'_> {
                 Err(format!("remote read: status {}", response.status))
             };
         }
+        let (is_raw, allows_rollups) = (
+            self.checker.topology.stores[0].data.is_raw(),
+            request.get("partial_response") == Some("true"),
+        );
+        if response.status != 200 {
+            let error = String::from_utf8_lossy(&response.body);
+            let is_expected = self.checker.explains(&error, self.checker.allows_partial(request))
+                || (!is_raw && !allows_rollups && error.contains("the result is incomplete"));
+            return if is_expected { Ok(()) } else { Err(format!("remote read: {error}")) };
+        }
+        if response.coverage["complete"] == false && !self.checker.allows_partial(request) {
+            return Err(format!("an incomplete remote read has succeeded: {}", response.coverage));
+        }
         let list = |response: &RawResponse| -> Value {
             remote_read::decode(response)
                 .into_iter()
@@ -165,7 +178,8 @@ impl Run<'_> {
         request.reader.check_hidden(&data.to_string())?;
         if coverage["downsampled"] == true
             && coverage["complete"] == false
-            && !self.checker.topology.stores[0].data.is_raw()
+            && !is_raw
+            && allows_rollups
         {
             return Ok(());
         }

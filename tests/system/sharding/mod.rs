@@ -1,6 +1,7 @@
 //! Tests queries that are divided into shards.
 
 mod balance;
+mod consistency;
 mod equality;
 mod failures;
 mod limits;

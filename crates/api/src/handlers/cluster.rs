@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
+use varve_model::TenantId;
 
 use crate::request::form::Form;
 use crate::request::params::unsigned;
@@ -45,7 +46,14 @@ pub(crate) async fn acknowledge_loss(
     form: Form,
 ) -> Result<StatusCode, ApiError> {
     form.check_syntax()?;
-    state.admin.acknowledge_loss(number(&form, "node")?).await?;
+    let nodes = form.all("node").map(unsigned).collect::<Result<Vec<_>, _>>();
+    let nodes = nodes.map_err(|e| ApiError::parameter("node", e))?;
+    let tenant = form.all("tenant").next().map(TenantId::new).transpose();
+    let tenant = tenant.map_err(|e| ApiError::parameter("tenant", e.to_string()))?;
+    if nodes.is_empty() && tenant.is_none() {
+        return Err(ApiError::bad_data("the parameter \"node\" or \"tenant\" is required"));
+    }
+    state.admin.acknowledge_loss(nodes, tenant).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 

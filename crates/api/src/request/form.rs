@@ -10,9 +10,11 @@ use axum::body::{Body, Bytes};
 use axum::extract::{DefaultBodyLimit, FromRequest, Multipart, Request};
 use flate2::read::GzDecoder;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
+use http::request::Parts;
 use http::{HeaderMap, Method};
 use varve_model::{Error, ErrorKind, RequestMemory};
 use varve_promql::parse::quote;
+use varve_wire::federation::OWN_DATA_HEADER;
 
 use super::body::{read_decompressed, receive_body};
 use super::scope::RequestScope;
@@ -42,6 +44,8 @@ pub(crate) struct Form {
     pairs: Pairs,
     /// The scope in which the values of the parameters are parsed.
     pub(crate) scope: Arc<RequestScope>,
+    /// Whether the client is another Varve cluster.
+    pub(super) is_federated: bool,
 }
 
 /// Ordered name-value pairs.
@@ -189,7 +193,16 @@ impl<S: Send + Sync> FromRequest<S> for Form {
         let mut pairs = scope.parse(parse).await??;
         pairs.all.splice(..0, fields.all);
         scope.memory().refund(encoded.len());
-        Ok(Self { pairs, scope })
+        Ok(Self { pairs, scope, is_federated: headers.contains_key(OWN_DATA_HEADER) })
+    }
+}
+
+impl Form {
+    /// Parses the query string of a request whose body is not a form.
+    pub(crate) async fn of_query(parts: &Parts) -> Result<Self, ApiError> {
+        let mut parts = parts.clone();
+        parts.method = Method::GET;
+        Self::from_request(Request::from_parts(parts, Body::empty()), &()).await
     }
 }
 

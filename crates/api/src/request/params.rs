@@ -59,7 +59,8 @@ impl Form {
             _ => Some(labels).filter(|labels| !labels.is_empty()),
         };
         Ok(ClusterOptions {
-            partial_response: flag("partial_response")?,
+            // Another cluster reads the omissions of the response, and applies its own strategy.
+            partial_response: flag("partial_response")?.or(self.is_federated.then_some(true)),
             replica_labels,
             local_history: flag("local_history")?.unwrap_or(false),
         })

@@ -705,8 +705,8 @@ impl Admin for Fake {
         (node == 3).then_some(()).ok_or_else(missing)
     }
 
-    async fn acknowledge_loss(&self, node: u64) -> Result<(), Error> {
-        self.forget(node).await
+    async fn acknowledge_loss(&self, nodes: Vec<u64>, _: Option<TenantId>) -> Result<(), Error> {
+        self.forget(nodes[0]).await
     }
 
     async fn set_replication_factor(&self, _: u64) -> Result<(), Error> {

@@ -101,7 +101,8 @@ pub struct Change {
     /// still in the catalog.
     pub required: Vec<BlockKey>,
     /// A block to quarantine, with its `quarantine_reason` and `missing_rollups`. The block stays
-    /// listed, marked as unreadable. A block that was already removed is skipped.
+    /// listed, marked as unreadable. A block that was already removed is skipped. If the entry has
+    /// `is_loss_acknowledged`, the change sets only that field, and only during a quarantine.
     pub quarantine: Option<BlockEntry>,
     /// A block to release from quarantine, and whether its samples count as newly added.
     pub release: Option<(BlockKey, bool)>,

@@ -20,7 +20,7 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The damage to the stored data of one tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Damage {
-    /// The catalog lists this number of quarantined blocks.
+    /// The catalog lists this number of quarantined blocks whose loss is not acknowledged.
     QuarantinedBlocks(usize),
     /// The catalog cannot be read, because of this error.
     UnreadableCatalog(String),
@@ -83,15 +83,26 @@ impl Catalog {
         } else if last.is_some() {
             tenants.lock().remove(tenant);
         }
+        let count = i64::try_from(self.unacknowledged_blocks()).unwrap_or(i64::MAX);
+        self.0.bucket.metrics().unacknowledged.set(count);
         Ok(())
     }
 
+    /// Returns the number of quarantined blocks in [`Catalog::damage`].
+    pub fn unacknowledged_blocks(&self) -> usize {
+        let count = |damage: &Damage| match damage {
+            Damage::QuarantinedBlocks(count) => *count,
+            Damage::UnreadableCatalog(_) => 0,
+        };
+        self.0.leaves.suspects.tenants.lock().values().flatten().map(count).sum()
+    }
+
     async fn count_quarantined(&self, tenant: &TenantId, reads_all: bool) -> Result<usize> {
-        if !reads_all {
-            return Ok(self.newest(tenant).await?.quarantined().await?.len());
-        }
-        let blocks = self.refresh(tenant).await?.all_blocks().await?;
-        Ok(blocks.iter().filter(|block| block.quarantine_reason.is_some()).count())
+        let blocks = match reads_all {
+            true => self.refresh(tenant).await?.all_blocks().await?,
+            false => self.newest(tenant).await?.quarantined().await?,
+        };
+        Ok(blocks.iter().filter(|block| block.is_unacknowledged_loss()).count())
     }
 
     /// Checks each new suspect immediately, and all suspects periodically. Never returns.

@@ -1,5 +1,5 @@
 //! Quarantine of unreadable blocks. A quarantined block stays listed, together with the reason.
-//! Compaction jobs ignore it, and queries skip it and return a warning.
+//! Compaction jobs ignore it, and queries that need it are incomplete until its loss is acknowledged.
 //!
 //! One failed read proves nothing, because a gateway or the network may have damaged the response.
 //! A block is quarantined only if a later read of all its files fails too, and it is released when
@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join_all};
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc;
 use ulid::Ulid;
@@ -131,7 +131,12 @@ impl Catalog {
         let missing = missing.filter(|r| block.resolution == 0 && !is_covered(*r));
         let missing_rollups: Vec<i64> = missing.map(Resolution::ms).collect();
         let (rolled_up, quarantine_reason) = (missing_rollups.is_empty(), Some(reason.to_owned()));
-        let block = BlockEntry { quarantine_reason, missing_rollups, ..block.clone() };
+        let block = BlockEntry {
+            quarantine_reason,
+            missing_rollups,
+            is_loss_acknowledged: false,
+            ..block.clone()
+        };
         let (id, change) = (block.id, Change::quarantine(block.clone()));
         let note =
             format::encode(&QuarantineNote { format: format::write_version(), block, rolled_up })?;
@@ -143,6 +148,17 @@ impl Catalog {
             tracing::error!(%tenant, block = %id, reason, "quarantined unreadable block");
         }
         Ok(outcome)
+    }
+
+    /// Accepts the loss of quarantined `blocks`, which stay listed. The change is durable when this
+    /// returns `Ok`. A block that has been released or removed is skipped.
+    pub async fn acknowledge_loss(&self, tenant: &TenantId, blocks: Vec<BlockEntry>) -> Result<()> {
+        let acknowledge = |block| {
+            let block = BlockEntry { is_loss_acknowledged: true, ..block };
+            self.commit(tenant, Change::quarantine(block))
+        };
+        try_join_all(blocks.into_iter().map(acknowledge)).await?;
+        self.check_damage(tenant).await
     }
 
     /// Ends the quarantine of a block. The change is durable when this returns `Ok`.

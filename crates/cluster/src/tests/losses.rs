@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::sleep;
+use varve_model::{DAY_MS, TimeRange};
 
 use super::world::{ALL, World, simulate};
-use crate::{Table, Topology, partition_order};
+use crate::{Loss, Table, Topology, partition_order};
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// The window of a late sample, which is years before the simulated time.
@@ -108,5 +109,41 @@ fn loss_of_an_isolated_node_covers_late_samples_since_its_last_report() {
         let controller = world.running().next().unwrap().clone();
         controller.forget(2).await.unwrap();
         assert_eq!(loss_starts(&world), [LATE_MS]);
+    });
+}
+
+#[test]
+fn unknown_start_reaches_back_only_as_far_as_unshipped_samples() {
+    simulate(1, |mut world| async move {
+        start_unreplicated(&mut world, 2).await;
+        let joined_ms = world.newest().node(2).unwrap().since_ms;
+        let (backup_ms, now_ms) = (joined_ms + 100 * DAY_MS, joined_ms + 130 * DAY_MS);
+        let (mut forgotten, mut restored) = (world.newest(), world.newest());
+        forgotten.forget_node(2, Some(i64::MIN), now_ms);
+        restored.remove_restored_replicas(2, backup_ms, now_ms);
+        for (table, accepted_ms) in [(forgotten, joined_ms), (restored, backup_ms)] {
+            let loss = table.losses[0].bounded(2 * DAY_MS);
+            let until = |days: i64| TimeRange::new(i64::MIN, accepted_ms - days * DAY_MS);
+            assert!(loss.overlaps(until(2)) && !loss.overlaps(until(3)), "{loss}");
+        }
+        let unfinished = Loss::of_bucket(None, i64::MIN, i64::MAX);
+        assert_eq!(unfinished.bounded(DAY_MS), unfinished, "the bucket has samples of any age");
+        assert!(unfinished.to_string().starts_with("samples from any time may be missing"));
+    });
+}
+
+#[test]
+fn acknowledged_loss_affects_no_query_and_stays_listed() {
+    simulate(1, |mut world| async move {
+        start_unreplicated(&mut world, 2).await;
+        let mut table = world.newest();
+        table.reach_since = table.next_replica;
+        table.forget_node(2, Some(0), 1);
+        let summary = table.losses[0].to_string();
+        assert!(table.acknowledge_losses(&[2, 1], &[], 2).is_err() && warns(&table, "a"));
+        assert_eq!(table.acknowledge_losses(&[2], &[], 2), Ok(true));
+        let table = Table::decode(&table.encode()).unwrap();
+        let [listed] = &Vec::from_iter(table.loss_problems())[..] else { panic!("{table:?}") };
+        assert!(listed.is_notice && listed.summary.ends_with(&summary) && !warns(&table, "a"));
     });
 }

@@ -32,7 +32,8 @@ use varve_wire::federation::{EXTERNAL_PERIODS_HEADER, OWN_DATA_HEADER, read_peri
 
 pub(crate) use self::read::FrameReader;
 use crate::client::{
-    CONNECT_TIMEOUT, ClusterClient, Failure, ListResponse, ReadResult, root_cause, unavailable,
+    CONNECT_TIMEOUT, ClusterClient, Failure, ListResponse, ReadResult, is_promql_annotation,
+    root_cause, unavailable,
 };
 use crate::lists::{ListQuery, ListResult};
 use crate::origin::TENANT_HEADER;
@@ -221,7 +222,7 @@ impl HttpClient {
             body.extend_from_slice(&fragment);
         }
         let Data { data, mut warnings } = serde_json::from_slice(&body).map_err(unavailable)?;
-        warnings.retain(|warning| warning != TRUNCATED);
+        warnings.retain(|warning| warning != TRUNCATED && !is_promql_annotation(warning));
         // Varve reports missing data in a header. Any other server has only its warnings.
         let kind = match &coverage {
             Some(coverage) if coverage.complete => Omission::CatalogChanges,

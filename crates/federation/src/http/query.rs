@@ -12,7 +12,7 @@ use varve_promql::value::QueryStats;
 
 use super::{Coverage, HttpClient, seconds};
 use crate::Origin;
-use crate::client::{Failure, unavailable};
+use crate::client::{Failure, is_promql_annotation, unavailable};
 use crate::lists::ListQuery;
 use crate::selector::has_label;
 use crate::standard::{
@@ -146,7 +146,9 @@ impl RemoteEngine for HttpClient {
         if !response.status().is_success() {
             return Err(declined(format!("server returned {}", response.status())));
         }
-        if let Some(coverage) = Coverage::of(&response).and_then(Coverage::into_warning) {
+        let coverage = Coverage::of(&response);
+        let is_varve = coverage.is_some();
+        if let Some(coverage) = coverage.and_then(Coverage::into_warning) {
             return Err(declined(format!("the result is incomplete: {coverage}")));
         }
         let (mut body, mut body_memory) = (Vec::new(), Reservation::new(call.budget, 0)?);
@@ -156,6 +158,11 @@ impl RemoteEngine for HttpClient {
         }
         let QueryResponse { data: QueryData { result, stats }, warnings, infos } =
             serde_json::from_slice(&body).map_err(declined)?;
+        // These messages do not report missing data. A read of the samples returns their severity.
+        let mut notes = infos.iter().chain(warnings.iter().filter(|_| is_varve));
+        if let Some(note) = notes.find(|text| !is_promql_annotation(text)) {
+            return Err(declined(note));
+        }
         let value = result_value(call.query, result.into_iter().map(|one| one.0).collect())?;
         Ok(RemoteOutput {
             reserved: Reservation::new(call.budget, value.memory())?,
@@ -186,7 +193,8 @@ impl RemoteEngine for HttpClient {
         }
         let query = ListQuery { selectors, range: assumptions.range(), limit: 1 };
         match self.list_series(call.origin, &query, call.budget).await {
-            Ok(found) if found.omissions.is_complete() && found.list.items.is_empty() => Ok(()),
+            // If series are missing from the list, the query reports that they are missing from its result.
+            Ok(found) if found.list.items.is_empty() => Ok(()),
             _ => Err(declined("a selected series may store an external label or a replica label")),
         }
     }

@@ -57,7 +57,7 @@ impl HttpClient {
         Ok(ReadResult { series, reserved, omissions })
     }
 
-    /// Starts a read whose series are decoded one frame at a time.
+    /// Starts a read whose series are decoded one frame at a time. Fails if samples are missing.
     pub(crate) async fn stream(
         &self,
         origin: &Origin,
@@ -65,6 +65,7 @@ impl HttpClient {
         range: TimeRange,
     ) -> Result<FrameReader, Failure> {
         let response = self.start_read(origin, matchers, (range, None)).await?;
+        header_omissions(Coverage::of(&response)).require_complete().map_err(Failure::Refused)?;
         Ok(FrameReader { response, frames: Frames::default(), range })
     }
 

@@ -23,10 +23,10 @@ pub(crate) struct QueryCall<'a> {
     pub(crate) budget: &'a Arc<dyn MemoryBudget>,
 }
 
-/// The complete result of a standard query, which has only floats.
+/// The result of a standard query, which has only floats.
 pub(crate) struct RemoteOutput {
     pub(crate) value: QueryValue,
-    /// The rendered warnings and infos.
+    /// The rendered warnings and infos. Any that is not a PromQL annotation reports missing data.
     pub(crate) annotations: Vec<String>,
     /// The statistics, if they include the series and samples that were read.
     pub(crate) stats: Option<QueryStats>,

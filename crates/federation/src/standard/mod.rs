@@ -30,7 +30,7 @@ pub(crate) use self::engine::{
     Assumptions, QueryCall, RemoteEngine, RemoteOutput, declined, result_value,
 };
 use self::labels::LabelRules;
-use crate::client::Failure;
+use crate::client::{Failure, is_promql_annotation, missing_data};
 use crate::cluster::Cluster;
 use crate::{Evaluator, Request};
 
@@ -181,6 +181,9 @@ impl StandardQuery<'_> {
             return Ok(None);
         };
         let RemoteOutput { value, annotations, stats, reserved } = output;
+        let (annotations, warnings): (Vec<_>, _) =
+            annotations.into_iter().partition(|text| is_promql_annotation(text));
+        request.accept(self.cluster, &missing_data(warnings));
         // The coordinator enforces the limits on the sum of the statistics of all members.
         let stats =
             stats.or_else(|| (query.limits == ReadLimits::default()).then(Default::default));

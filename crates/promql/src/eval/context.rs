@@ -181,11 +181,32 @@ impl<'a> Context<'a> {
         Self { common_contexts, ..self }
     }
 
-    /// Converts this context to the context of a shard. A shard evaluates only one selector, so it
-    /// shares neither reads nor results.
+    /// Converts this context to the context of a shard, which caches no results. A shared read is kept
+    /// until the shard ends, so that a restart sees the same samples.
     pub(super) fn for_shard(self, shard: &'a Shard<'a>) -> Self {
-        let (shared_reads, common_contexts) = Default::default();
-        Self { shard: Some(shard), shared_reads, common_contexts, ..self }
+        let kept = |(id, read): (&NodeId, &SharedRead)| {
+            (*id, SharedRead { uses: usize::MAX, ..read.clone() })
+        };
+        let shared_reads = Arc::new(self.shared_reads.iter().map(kept).collect());
+        Self { shard: Some(shard), shared_reads, common_contexts: HashMap::new(), ..self }
+    }
+
+    /// Returns a context for evaluating a node ahead of its turn. It has its own annotations and
+    /// statistics, and caches no results.
+    pub(super) fn detached(&self, plan: &Plan) -> Self {
+        Self {
+            annotations: Arc::default(),
+            counters: Arc::default(),
+            sample_stats: Arc::new(SampleStats::new(plan.scopes.len())),
+            side_effects: Vec::new(),
+            common_contexts: HashMap::new(),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the first of the selectors that share a read with `selector`, and their number.
+    pub(super) fn read_of(&self, selector: NodeId) -> (NodeId, usize) {
+        self.shared_reads.get(&selector).map_or((selector, 1), |read| (read.first, read.uses))
     }
 
     /// Returns an error that aborts the evaluation and makes the query restart. If there are several
@@ -458,7 +479,10 @@ fn resolutions(series: &StoredSeries) -> Resolutions {
 }
 
 /// A read that is shared by several selectors.
+#[derive(Clone)]
 struct SharedRead {
+    /// The plan node of the first selector.
+    first: NodeId,
     uses: usize,
     /// The combined rollup requirements of these selectors.
     rollups: Rollups,
@@ -480,9 +504,8 @@ fn shared_reads(plan: &Plan) -> HashMap<NodeId, SharedRead> {
     for leaves in by_selection.into_values().filter(|leaves| leaves.len() > 1) {
         let mut rollups = leaves[0].selection.rollups.clone();
         leaves[1..].iter().for_each(|leaf| rollups.merge(&leaf.selection.rollups));
-        for leaf in &leaves {
-            all.insert(leaf.node_id, SharedRead { uses: leaves.len(), rollups: rollups.clone() });
-        }
+        let read = SharedRead { first: leaves[0].node_id, uses: leaves.len(), rollups };
+        all.extend(leaves.iter().map(|leaf| (leaf.node_id, read.clone())));
     }
     all
 }

@@ -2,7 +2,7 @@
 
 use varve_model::TimeRange;
 
-use super::{Grid, Input, NodeId, Plan, RangeSource};
+use super::{Grid, Input, Node, NodeId, Plan, RangeSource};
 use crate::classic;
 use crate::engine::EngineOptions;
 use crate::source::Selection;
@@ -29,9 +29,7 @@ impl Plan {
     /// Returns all selectors of the plan, except the selectors that `info` creates during
     /// evaluation.
     pub(crate) fn leaves(&self) -> Vec<Leaf> {
-        let mut leaves = Vec::new();
-        find(Input::Node(&self.root), self.root.grid, &mut leaves);
-        leaves
+        self.root.leaves()
     }
 
     /// Returns one leaf for each read from storage. A selector that converts histograms has two.
@@ -44,6 +42,15 @@ impl Plan {
             })
         };
         self.leaves().into_iter().flat_map(reads).collect()
+    }
+}
+
+impl Node {
+    /// Returns the selectors of this node and of its inputs.
+    pub(crate) fn leaves(&self) -> Vec<Leaf> {
+        let mut leaves = Vec::new();
+        find(Input::Node(self), self.grid, &mut leaves);
+        leaves
     }
 }
 

@@ -62,6 +62,7 @@ impl TestBlock {
             clean_version: 0,
             provenance: Default::default(),
             quarantine_reason: None,
+            is_loss_acknowledged: false,
             missing_rollups: Vec::new(),
             files: BTreeMap::new(),
         }

@@ -113,9 +113,10 @@ impl SelectResult {
         self.rollups.is_none()
     }
 
-    /// Returns whether a rollup has samples in the selected range. Its kept samples must have been read.
-    pub(crate) fn has_windows(&self) -> bool {
-        self.rollups.as_ref().is_some_and(RollupSeries::has_windows)
+    /// Returns the part of the selected range in which rollups have samples, if any. Their kept samples
+    /// must have been read.
+    pub(crate) fn rolled_up_period(&self) -> Option<TimeRange> {
+        self.rollups.as_ref()?.period()
     }
 
     /// Returns the number of series.

@@ -81,13 +81,17 @@ impl RollupSeries {
         self.of(rank).any(|one| one.imported_at.is_some()).then_some(self.raw_range)
     }
 
-    /// See [`SelectResult::has_windows`](super::SelectResult::has_windows).
-    pub(super) fn has_windows(&self) -> bool {
+    /// See [`SelectResult::rolled_up_period`](super::SelectResult::rolled_up_period).
+    pub(super) fn period(&self) -> Option<TimeRange> {
         let selected = TimeRanges::from(self.selected.0);
-        self.parts.iter().flatten().any(|one| match one.imported_at {
-            Some(_) => !is_outside(one, &selected),
-            None => self.times.iter().any(|used| !is_outside(one, &used.times)),
-        })
+        let derived = self.times.iter().fold(TimeRanges::EMPTY, |all, used| all.union(&used.times));
+        let period = |one: &EncodedRollup| {
+            let used = if one.imported_at.is_some() { &selected } else { &derived };
+            let spans = one.chunks.iter().map(|c| TimeRange::between(c.min_time, c.max_time));
+            let times = used.intersection(&spans.collect());
+            times.as_slice().iter().copied().reduce(TimeRange::hull)
+        };
+        self.parts.iter().flatten().filter_map(period).reduce(TimeRange::hull)
     }
 
     fn of(&self, rank: usize) -> impl Iterator<Item = &EncodedRollup> {

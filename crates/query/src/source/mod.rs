@@ -104,6 +104,11 @@ impl SessionSource {
         if is_useful { source } else { Arc::clone(self) }
     }
 
+    /// Returns whether a read that several queries share serves `selection`.
+    pub fn is_shared(&self, selection: &Selection) -> bool {
+        self.cross_query.lock().iter().any(|read| read.serves(selection))
+    }
+
     /// Returns a new, unshared read for `request`.
     fn read(
         &self,
@@ -188,7 +193,7 @@ impl SeriesSource for SessionSource {
     }
 
     fn prefetch(&self, request: SelectRequest) {
-        if self.cross_query.lock().iter().any(|read| read.serves(&request.selection)) {
+        if self.is_shared(&request.selection) {
             return;
         }
         let mut shared = self.shared.lock();

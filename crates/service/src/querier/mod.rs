@@ -130,7 +130,7 @@ pub trait Querier: Send + Sync {
         matchers: Vec<Matcher>,
         range: TimeRange,
     ) -> Result<SeriesStream, Error> {
-        self.read(tenant, SamplesQuery::new(matchers, range)).await
+        self.read(tenant, SamplesQuery::new(matchers, range).allowing_partial()).await
     }
 
     /// Requests the progress of the tenant's senders from each federated Varve cluster that serves

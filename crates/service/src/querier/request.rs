@@ -36,7 +36,7 @@ pub struct Query {
 /// Per-request overrides of the federation settings. `None` uses the configured value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterOptions {
-    /// Whether the response may omit clusters that are unavailable.
+    /// Whether the result may lack samples, for example of a lost disk or an unavailable cluster.
     pub partial_response: Option<bool>,
     /// Labels that distinguish the replicas of an HA pair. Series that differ only in these labels
     /// are deduplicated. An empty list disables deduplication.
@@ -44,6 +44,13 @@ pub struct ClusterOptions {
     /// Whether the local cluster serves all times alone. This excludes the sources that share its
     /// label value, such as the old system during a migration.
     pub local_history: bool,
+}
+
+impl ClusterOptions {
+    /// Returns the default options with an explicit choice of whether the result may lack samples.
+    pub fn with_partial_response(is_allowed: bool) -> Self {
+        Self { partial_response: Some(is_allowed), ..Self::default() }
+    }
 }
 
 /// Cost limits of one query. Zero means no limit.
@@ -158,6 +165,9 @@ pub struct SamplesQuery {
     /// The rollup columns to return for periods without raw samples. With `None`, such a period has
     /// only the samples that its rollups keep, and the result is incomplete.
     pub rollup_columns: Option<RollupNeeds>,
+    /// Whether the result may lack samples. `None` follows `federation.strategy`, but never accepts a
+    /// period that has only rollups.
+    pub partial_response: Option<bool>,
 }
 
 impl SamplesQuery {
@@ -168,7 +178,20 @@ impl SamplesQuery {
 
     /// Creates a request for the samples of the series that match any of `selectors`.
     pub fn any_of(selectors: Vec<Vec<Matcher>>, range: TimeRange) -> Self {
-        Self { selectors, range, label_rewriter: None, rollup_columns: None }
+        Self {
+            selectors,
+            range,
+            label_rewriter: None,
+            rollup_columns: None,
+            partial_response: None,
+        }
+    }
+
+    /// Allows a result that lacks samples. [`SeriesStream::omissions`](crate::SeriesStream::omissions)
+    /// then reports them.
+    #[must_use]
+    pub fn allowing_partial(self) -> Self {
+        Self { partial_response: Some(true), ..self }
     }
 }
 

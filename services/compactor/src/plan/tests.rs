@@ -54,6 +54,7 @@ pub(crate) fn block(
         clean_version: 0,
         provenance: Default::default(),
         quarantine_reason: None,
+        is_loss_acknowledged: false,
         missing_rollups: Vec::new(),
         files: BTreeMap::from([("samples.parquet".to_owned(), file)]),
     }

@@ -109,7 +109,7 @@ impl Run<'_> {
         let Some(span) = span(series) else { return Ok(()) };
         let margin = series.values().map(|series| series.interval).max().unwrap_or(0);
         let range = TimeRange::new(span.start - margin, span.end + margin);
-        let query = SamplesQuery::any_of(selectors(series), range);
+        let query = SamplesQuery::any_of(selectors(series), range).allowing_partial();
         let querier = builtin_querier(&self.ruler.shared.storage.querier);
         let mut batches = querier.read(self.tenant.clone(), query).await?.batches;
         while let Some(batch) = batches.try_next().await? {

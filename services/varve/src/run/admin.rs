@@ -207,8 +207,12 @@ impl Admin for ProcessAdmin {
         self.cluster()?.forget(node).await
     }
 
-    async fn acknowledge_loss(&self, node: u64) -> Result<(), Error> {
-        self.cluster()?.acknowledge_loss(node).await
+    async fn acknowledge_loss(
+        &self,
+        nodes: Vec<u64>,
+        tenant: Option<TenantId>,
+    ) -> Result<(), Error> {
+        super::losses::acknowledge(self.cluster()?, self.catalog()?, &nodes, tenant.as_ref()).await
     }
 
     async fn set_replication_factor(&self, factor: u64) -> Result<(), Error> {

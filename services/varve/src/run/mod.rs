@@ -19,6 +19,7 @@ mod dropped_series;
 mod ingesters;
 mod limits;
 mod listen;
+mod losses;
 mod memory;
 mod node;
 mod pacer;

@@ -204,6 +204,7 @@ fn start_querier(
     stores: Stores,
     admin: &ProcessAdmin,
 ) -> Result<Arc<varve_querier::Service>, Failure> {
+    let overrides = shared.overrides.clone();
     let reader = Reader::new(
         shared.config.querier.reads.clone(),
         shared.topology.clone(),
@@ -213,6 +214,7 @@ fn start_querier(
     )
     .with_last_known(shared.config.catalog_dir())
     .with_queriers(members(shared, Role::Querier))
+    .with_late_window(move |tenant| overrides.borrow().tenant(tenant).out_of_order_window.as_ms())
     .with_in_process(Arc::new(stores));
     let (config, clock) = (shared.config.querier.clone(), Arc::clone(&shared.clock));
     let limits = Arc::new(TenantLimits(shared.overrides.clone()));
@@ -221,7 +223,7 @@ fn start_querier(
         let _ = admin.federation.set(Arc::clone(&federation));
         varve_runtime::spawn(async move { federation.monitor().await });
     }
-    let reads = (reader, federation);
+    let reads = (reader, federation, shared.config.federation.strategy);
     let store = (shared.catalog.bucket().clone(), shared.config.data_dir.join("pending-selectors"));
     let (tenants, registry) = (Arc::clone(&shared.tenants), &shared.registry);
     let querier = varve_querier::start(config, limits, tenants, reads, store, clock, registry)?;

@@ -68,7 +68,9 @@ async fn respond(
     // Unlike a selector's lookback window, this range includes its start.
     let (now, lookback) = (state.clock.now_ms(), state.querier.engine_options().lookback_ms);
     let range = TimeRange::new(now.saturating_sub(lookback).saturating_sub(1), now);
-    let mut series = state.querier.read(tenant, SamplesQuery::any_of(selectors, range)).await?;
+    let partial_response = form.clusters()?.partial_response;
+    let query = SamplesQuery { partial_response, ..SamplesQuery::any_of(selectors, range) };
+    let mut series = state.querier.read(tenant, query).await?;
     let coverage = std::mem::take(&mut series.coverage);
     let mut response = streaming::response(Arc::clone(&series.budget), |sender| {
         expose(series, Families::new(format), sender)

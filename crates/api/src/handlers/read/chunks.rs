@@ -13,14 +13,14 @@ use futures::StreamExt;
 use http::HeaderValue;
 use http::header::CONTENT_TYPE;
 use prost::Message;
-use varve_model::rollup::{RollupNeeds, Windows};
+use varve_model::rollup::Windows;
 use varve_model::{Error, ErrorKind, Labels, Series, TenantId};
 use varve_promql::source::{MemoryBudget, Reservation};
 use varve_service::{SamplesQuery, SeriesStream};
 use varve_tsdb::StartTimestamps;
 use varve_wire::federation;
 use varve_wire::prompb::v1::{self, ChunkedReadResponse as Frame};
-use varve_wire::remote_read::{ReadQuery, put_frame};
+use varve_wire::remote_read::put_frame;
 
 use crate::response::envelope::{ApiError, with_coverage};
 use crate::response::streaming::{self, BodySender};
@@ -32,29 +32,26 @@ pub(super) const STREAMED_CONTENT_TYPE: &str =
 pub(super) async fn respond(
     state: &QueryState,
     tenant: TenantId,
-    queries: Vec<ReadQuery>,
-    (starts, rollup_columns): (StartTimestamps, Option<RollupNeeds>),
+    queries: Vec<SamplesQuery>,
+    starts: StartTimestamps,
 ) -> Result<Response, ApiError> {
-    let request = move |ReadQuery { matchers, range }| SamplesQuery {
-        rollup_columns,
-        ..SamplesQuery::new(matchers, range)
-    };
     let querier = Arc::clone(&state.querier);
     let limits = querier.read_limits();
     let mut queries = (0_i64..).zip(queries);
     let (mut response, coverage) = match queries.next() {
         None => (Response::new(Body::empty()), None),
         Some((index, query)) => {
-            let mut first = querier.read(tenant.clone(), request(query)).await?;
+            let is_extended = query.rollup_columns.is_some();
+            let mut first = querier.read(tenant.clone(), query).await?;
             // Later queries run after the headers are sent, so only the first query's coverage is
             // reported.
             let coverage = Some(std::mem::take(&mut first.coverage));
             let response = streaming::response(Arc::clone(&first.budget), |sender| async move {
-                let (target_size, is_extended) = (limits.frame_bytes, rollup_columns.is_some());
+                let target_size = limits.frame_bytes;
                 let frames = Frames { sender, target_size, starts, is_extended };
                 frames.send_all(index, first).await?;
                 for (index, query) in queries {
-                    let series = querier.read(tenant.clone(), request(query)).await?;
+                    let series = querier.read(tenant.clone(), query).await?;
                     frames.send_all(index, series).await?;
                 }
                 Ok(())

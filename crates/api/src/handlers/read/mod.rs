@@ -14,13 +14,15 @@ use axum::response::Response;
 use http::header::CONTENT_ENCODING;
 use http::{HeaderMap, HeaderValue};
 use varve_model::RequestMemory;
+use varve_service::SamplesQuery;
 use varve_tsdb::StartTimestamps;
 use varve_wire::federation::{OWN_DATA_HEADER, ROLLUP_COLUMNS_HEADER};
 use varve_wire::prompb::v1::read_request::ResponseType;
-use varve_wire::remote_read::ReadRequest;
+use varve_wire::remote_read::{ReadQuery, ReadRequest};
 use varve_wire::remote_write::{DecodeError, decompress, decompressed_len};
 
 use crate::request::body::receive_body;
+use crate::request::form::Form;
 use crate::request::scope::RequestScope;
 use crate::request::tenant::Tenant;
 use crate::response::envelope::ApiError;
@@ -49,6 +51,7 @@ async fn respond(
 ) -> Result<Response, ApiError> {
     let (state, Tenant(tenant)) = (state?, tenant?);
     let (parts, body) = request.into_parts();
+    let partial_response = Form::of_query(&parts).await?.clusters()?.partial_response;
     let decoded = decode(&parts.headers, body, &RequestScope::of(&parts.extensions)).await?;
     // Only a federating Varve cluster is known to decode chunks with start timestamps.
     let starts = match parts.headers.contains_key(OWN_DATA_HEADER) {
@@ -59,11 +62,16 @@ async fn respond(
     let columns = columns.map(|value| serde_json::from_slice(value.as_bytes())).transpose();
     let columns = columns
         .map_err(|e| ApiError::bad_data(format!("invalid header {ROLLUP_COLUMNS_HEADER}: {e}")))?;
+    let rollup_columns = columns.filter(|_| decoded.response == ResponseType::StreamedXorChunks);
+    let query = |ReadQuery { matchers, range }| SamplesQuery {
+        rollup_columns,
+        partial_response,
+        ..SamplesQuery::new(matchers, range)
+    };
+    let queries = decoded.queries.into_iter().map(query).collect();
     match decoded.response {
-        ResponseType::Samples => samples::respond(&state, tenant, decoded.queries).await,
-        ResponseType::StreamedXorChunks => {
-            chunks::respond(&state, tenant, decoded.queries, (starts, columns)).await
-        }
+        ResponseType::Samples => samples::respond(&state, tenant, queries).await,
+        ResponseType::StreamedXorChunks => chunks::respond(&state, tenant, queries, starts).await,
     }
 }
 

@@ -14,7 +14,7 @@ use varve_model::{Error, ErrorKind, TenantId};
 use varve_promql::source::{MemoryBudget, Reservation};
 use varve_runtime::cpu::CpuShare;
 use varve_service::{SamplesQuery, SeriesStream};
-use varve_wire::remote_read::{self, ReadQuery, Samples};
+use varve_wire::remote_read::{self, Samples};
 
 use super::buffer::Buffer;
 use crate::response::envelope::{ApiError, with_coverage};
@@ -30,13 +30,12 @@ const SAMPLES_PER_YIELD: u64 = 1 << 16;
 pub(super) async fn respond(
     state: &QueryState,
     tenant: TenantId,
-    queries: Vec<ReadQuery>,
+    queries: Vec<SamplesQuery>,
 ) -> Result<Response, ApiError> {
     let limit = state.querier.read_limits().max_samples;
     let mut all: Option<(Buffer, Arc<dyn MemoryBudget>)> = None;
     let (mut coverage, mut is_complete) = (None, true);
     for query in queries {
-        let query = SamplesQuery::new(query.matchers, query.range);
         let mut series = state.querier.read(tenant.clone(), query).await?;
         // The response has one coverage header: the first that reports missing data, or else the last.
         if is_complete {

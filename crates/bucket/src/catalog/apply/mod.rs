@@ -182,7 +182,11 @@ impl Draft {
         let mut damaged = change.quarantine.as_ref();
         if let Some(block) = damaged {
             let listed = self.listed(block.id, block.range.end).await?;
-            damaged.take_if(|_| listed.is_none_or(|entry| entry.quarantine_reason.is_some()));
+            let applies = listed.is_some_and(|entry| match block.is_loss_acknowledged {
+                true => entry.is_unacknowledged_loss(),
+                false => entry.quarantine_reason.is_none(),
+            });
+            damaged.take_if(|_| !applies);
         }
         let mut released = change.release;
         if let Some((block, _)) = released {
@@ -204,8 +208,11 @@ impl Draft {
         }
         if let Some(block) = damaged {
             self.window(window_end(block.range.end)).await?.modify(block.id, |entry| {
-                entry.quarantine_reason.clone_from(&block.quarantine_reason);
-                entry.missing_rollups.clone_from(&block.missing_rollups);
+                entry.is_loss_acknowledged = block.is_loss_acknowledged;
+                if !block.is_loss_acknowledged {
+                    entry.quarantine_reason.clone_from(&block.quarantine_reason);
+                    entry.missing_rollups.clone_from(&block.missing_rollups);
+                }
             });
         }
         if let Some((block, is_new)) = released {
@@ -214,6 +221,7 @@ impl Draft {
                 (entry.quarantine_reason, entry.data_version) =
                     (None, entry.data_version.max(version));
                 entry.missing_rollups.clear();
+                entry.is_loss_acknowledged = false;
             });
         }
         self.erase(erasure).await?;

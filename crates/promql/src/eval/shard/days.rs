@@ -193,7 +193,7 @@ impl Split<'_> {
             let selections =
                 plan.reads(ctx.options).into_iter().map(|leaf| leaf.selection).collect();
             let mut request = encode_query(ctx.options, &query);
-            None::<NodeId>.encode(&mut request);
+            Vec::<NodeId>::new().encode(&mut request);
             tasks.push(ShardTask { range: HashRange::ALL, selections, request: request.into() });
             grids.push(plan.root.grid);
         }

@@ -1,6 +1,7 @@
 //! Evaluates one shard for a coordinator.
 //!
-//! The output for an aggregation starts with a flag that is true if the shard has a partial result.
+//! The output has one length-prefixed part for each aggregation of the group.
+//! A part starts with a flag that is true if the shard has a partial result.
 //! The report, the sample counts, the label summaries and the partial result follow. Otherwise, the
 //! flag is followed by the message of the PromQL error, if there is one.
 
@@ -13,7 +14,7 @@ use super::label_check::LabelCheck;
 use super::report::Report;
 use super::{days, operand};
 use crate::ast::{Cardinality, Expr};
-use crate::codec::{Codec, decode_bytes, malformed};
+use crate::codec::{Codec, decode_bytes, encode_bytes, malformed};
 use crate::engine::Query;
 use crate::eval::aggregate::partial;
 use crate::eval::attempt::Restart;
@@ -22,7 +23,7 @@ use crate::eval::collect_vector;
 use crate::eval::context::{Context, Environment};
 use crate::eval::row::Batch;
 
-use crate::plan::{Node, NodeId, Op, VectorBinary, plan};
+use crate::plan::{Node, NodeId, Op, Plan, Shardable, VectorBinary, plan};
 
 /// The state of a shard of an aggregation while it is evaluated.
 pub(crate) struct Shard<'a> {
@@ -39,25 +40,41 @@ pub(crate) async fn run(
     (query, expr): (&Query, &Expr),
     mut request: &[u8],
 ) -> Result<Vec<u8>, Error> {
-    let Some(node_id) = Option::<NodeId>::decode(&mut request)? else {
+    let node_ids = Vec::<NodeId>::decode(&mut request)?;
+    if node_ids.is_empty() {
         return days::encode(env, query, expr).await;
-    };
+    }
     let hash_labels = bool::decode(&mut request)?;
     let mut operands = HashMap::new();
     while !request.is_empty() {
         operands.insert(NodeId::decode(&mut request)?, decode_bytes(&mut request)?);
     }
     let plan = plan(env.options, query, expr)?;
-    let target = plan.shardable().into_iter().find(|target| target.node.id == node_id);
-    let target = target.ok_or_else(malformed)?;
+    let (targets, mut out) = (plan.shardable(), Vec::new());
+    for node_id in node_ids {
+        let target =
+            targets.iter().find(|target| target.node.id == node_id).ok_or_else(malformed)?;
+        let part = aggregate(env, (query, &plan), target, (&operands, hash_labels)).await?;
+        encode_bytes(&part, &mut out);
+    }
+    Ok(out)
+}
+
+/// Evaluates one aggregation and returns its part of the output.
+async fn aggregate(
+    env: &Environment<'_>,
+    (query, plan): (&Query, &Plan),
+    target: &Shardable<'_>,
+    (operands, hash_labels): (&HashMap<NodeId, &[u8]>, bool),
+) -> Result<Vec<u8>, Error> {
     let (mut out, mut buffer_ranges) = (Vec::new(), false);
     loop {
-        let shard = Shard { operands: &operands, labels: Mutex::default(), hash_labels };
-        let ctx = Context::new(env, (query, &plan), buffer_ranges).for_shard(&shard);
+        let shard = Shard { operands, labels: Mutex::default(), hash_labels };
+        let ctx = Context::new(env, (query, plan), buffer_ranges).for_shard(&shard);
         let error = match partial::encode(&ctx, target.node, target.aggregation).await {
             Ok(partial) => {
                 true.encode(&mut out);
-                (Report::take(&ctx, &plan), ctx.take_counts()).encode(&mut out);
+                (Report::take(&ctx, plan), ctx.take_counts()).encode(&mut out);
                 let mut labels = shard.labels.lock().unwrap_or_else(PoisonError::into_inner);
                 std::mem::take(&mut *labels).encode(hash_labels, &mut out);
                 out.extend(partial);

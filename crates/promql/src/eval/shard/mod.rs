@@ -4,12 +4,13 @@
 //! [`coordinator`] merges the partial results that each [`executor`] returns. Both kinds of shards
 //! plan the whole query text, so their plan nodes and annotation positions equal the coordinator's.
 //!
-//! A request consists of the engine's fingerprint, the query, and the plan node of the aggregation,
-//! if any. For an aggregation, a flag that requests label hashes and the operands of joins follow.
+//! A request consists of the engine's fingerprint, the query, and the plan nodes of a [`group`] of
+//! aggregations, if any. For a group, a flag that requests label hashes and the operands of joins follow.
 
 mod coordinator;
 mod days;
 mod executor;
+mod group;
 mod label_check;
 mod operand;
 mod report;

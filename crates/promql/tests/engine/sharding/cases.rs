@@ -86,6 +86,25 @@ fn coordinator_reads_only_the_small_side_of_a_join() {
 }
 
 #[test]
+fn aggregations_over_one_read_run_in_the_same_shards_or_in_none() {
+    let fleet = kubernetes();
+    let joined = "cpu_total * on (pod) group_left max by (pod) (owner)";
+    for (text, reads) in [
+        ("sum(cpu_total) / count(cpu_total)", 1),
+        ("topk(2, cpu_total) / scalar(count(cpu_total > 5)) + scalar(sum(owner) * min(owner))", 2),
+        ("sum(rate(owner[5m])) / count(rate(owner[5m])) - sum(rate(owner[5m]))", 1),
+        (&format!("sum({joined}) / count({joined})"), 2),
+        ("quantile(0.5, cpu_total) / avg(cpu_total)", 0),
+        ("sum(cpu_total / on () group_left max(cpu_total))", 0),
+    ] {
+        for query in [instant(text), range(text)] {
+            let run = check(&fleet, &query);
+            assert_eq!((run.tasks.len(), run.result.is_ok()), (16 * reads, true), "{text}");
+        }
+    }
+}
+
+#[test]
 fn small_query_is_neither_split_nor_sharded() {
     let fleet = kubernetes().with_shards(0).with_split_interval(10 * MINUTE);
     assert_eq!(fleet.run(&range("sum(cpu_total)")).tasks, []);
