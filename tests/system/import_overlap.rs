@@ -291,6 +291,8 @@ fn other_value_of_an_external_label_is_refused_only_for_the_samples_of_the_live_
     for _ in 0..2 {
         assert!(fixture.refused(&[]).contains("use --external-label cluster=eu."));
         assert!(!fixture.is_refused(&["--select={cluster='us'}"], ""));
+        // These are the samples of the live server's HA partner, with a wrong label.
+        fixture.refused(&["--select={cluster='us'}", "--external-label=cluster=europe"]);
         fixture.varve.ship();
     }
 }

@@ -127,7 +127,8 @@ impl Import {
         if fix.is_none() {
             let pairs = sample.pairs_with_other_values();
             if !pairs.is_empty() {
-                let group = self.same_samples(stream, TimeRange::ALL, &pairs).await?;
+                let compared = (&pairs[..], sample.all().count());
+                let group = self.same_samples(stream, TimeRange::ALL, compared).await?;
                 let pair = pairs.into_iter().find(|pair| Some(&pair.group) == group.as_ref());
                 fix = pair.map(|pair| (pair.imported, pair.group));
             }

@@ -147,7 +147,7 @@ impl Import {
         };
         let pairs = Vec::from_iter(sample.all().map(pair));
         for OtherSource { import, period, .. } in others {
-            if self.same_samples(stream, period, &pairs).await?.is_none() {
+            if self.same_samples(stream, period, (&pairs, pairs.len())).await?.is_none() {
                 let reason = format!(
                     "tenant {tenant} already has the labels {} for this period from another source, \
                      from import {import}. Unless both sources are the same server or an HA pair, \

@@ -1,7 +1,8 @@
 //! Finds out whether source series and stored series come from the same server, by their samples.
 //!
 //! Two servers can have equal constant series, such as recorded counts. Only equal samples with
-//! changing values therefore count as evidence.
+//! changing values therefore count as evidence. For a label value that the user has typed, similar
+//! values in most series are enough, because the source may be the other server of an HA pair.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -30,12 +31,13 @@ type Samples = BTreeSet<(i64, u64)>;
 
 impl Import {
     /// Returns a group in which most `pairs` have the same samples. Compares the last two hours of
-    /// `period` that the raw `jobs` of one stream contain.
+    /// `period` that the raw `jobs` of one stream contain. `sampled` is the number of imported series
+    /// for which pairs were searched.
     pub(super) async fn same_samples(
         self: &Arc<Self>,
         jobs: &[Job],
         period: TimeRange,
-        pairs: &[Pair],
+        (pairs, sampled): (&[Pair], usize),
     ) -> Result<Option<String>> {
         let is_usable =
             |job: &&Job| job.resolution == Resolution::Raw && job.range.overlaps(&period);
@@ -47,7 +49,7 @@ impl Import {
         let source = spawn_blocking(move || import.source_samples(&owned, range, wanted)).await??;
 
         let mut by_stored = HashMap::<&Labels, Vec<(&Pair, Agreement)>>::new();
-        for pair in pairs.iter().filter(|pair| varies(&source[&pair.imported])) {
+        for pair in pairs {
             by_stored.entry(&pair.stored).or_default().push((pair, Agreement::default()));
         }
         let series = SeriesSet::of(by_stored.keys().copied());
@@ -59,11 +61,16 @@ impl Import {
             Ok(())
         };
         self.read_stored((job, &series), range, None, compare).await?;
-        let mut votes = BTreeMap::<&String, i64>::new();
-        for (pair, agreement) in by_stored.values().flatten() {
-            *votes.entry(&pair.group).or_default() += agreement.vote();
+        let mut groups = BTreeMap::<&String, (i64, usize)>::new();
+        for (Pair { imported, stored, group }, agreement) in by_stored.values().flatten() {
+            let (votes, similar) = groups.entry(group).or_default();
+            let mut typed = self.options.external_labels.keys();
+            let is_typed = typed.any(|name| imported.get(name) != stored.get(name));
+            *similar += usize::from(is_typed && agreement.is_similar);
+            *votes += if varies(&source[imported]) { agreement.vote() } else { 0 };
         }
-        Ok(votes.into_iter().find(|(_, votes)| *votes > 0).map(|(group, _)| group.clone()))
+        groups.retain(|_, (votes, similar)| *votes > 0 || 2 * *similar > sampled);
+        Ok(groups.pop_first().map(|(group, _)| group.clone()))
     }
 
     /// Adds the samples in `range` to the `wanted` series. Blocks the calling thread.
@@ -90,6 +97,8 @@ impl Import {
 #[derive(Default)]
 struct Agreement {
     has_samples: bool,
+    /// Whether a stored value lies between the lowest and the highest value of the source.
+    is_similar: bool,
     /// Whether the source has another value for a stored time.
     has_conflict: bool,
     /// The first samples with different values that both series have.
@@ -98,6 +107,9 @@ struct Agreement {
 
 impl Agreement {
     fn add(&mut self, source: &Samples, stored: &FloatSamples) {
+        let values = || source.iter().map(|(_, bits)| f64::from_bits(*bits));
+        let bounds = values().fold(f64::INFINITY, f64::min)..=values().fold(f64::MIN, f64::max);
+        self.is_similar |= stored.values.iter().any(|value| bounds.contains(value));
         for sample @ (time, _) in samples(stored) {
             self.has_samples = true;
             if !source.contains(&sample) {
