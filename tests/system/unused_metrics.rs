@@ -6,6 +6,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
+use varve_model::DAY_MS;
 use varve_runtime::{Clock, SystemClock};
 use varve_tests::client::Client;
 use varve_tests::process::wait_for;
@@ -21,9 +22,11 @@ const TENANT: &str = "team-a";
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The names need escaping in a regular expression or in YAML.
 const UNUSED: [&str; 5] = ["big", "browsed", "dotted.name", "it's (a|b) é", "other_tenant"];
-const USED: [&str; 20] = [
+const USED: [&str; 22] = [
     "up",
     "scrape_samples_scraped",
+    "kube_namespace_created",
+    "process_start_time_seconds",
     "dottedXname",
     "by_regex",
     "by_negation",
@@ -43,6 +46,11 @@ const USED: [&str; 20] = [
     "latency_count",
     "latency_sum",
 ];
+
+/// Returns a sample from `age_ms` ago, and a current sample.
+fn points(age_ms: i64) -> [(i64, f64); 2] {
+    [age_ms, 0].map(|age_ms| (SystemClock.now_ms() - age_ms, 1.0))
+}
 
 /// Writes one series for each metric, whose `job` is the metric's name, and a second series for `big`.
 fn write(url: &str) {
@@ -85,10 +93,11 @@ fn unused_names(varve: &Varve) -> Vec<Value> {
     rows(varve, "/api/v1/status/unused_metrics").iter().map(|row| row["value"].clone()).collect()
 }
 
-/// Starts a node with one series for each metric name, cluster and namespace.
+/// Starts a node with one series for each metric name, cluster and namespace. The series are older than
+/// the default period.
 fn start_with(dir: &Path, all: &[[&str; 3]]) -> Varve {
     let varve = Varve::new(BINARY, "member", dir).started();
-    let point = [(SystemClock.now_ms(), 1.0)];
+    let point = points(31 * DAY_MS);
     let one = |&[name, cluster, namespace]: &[&str; 3]| {
         series(&[("__name__", name), ("cluster", cluster), ("namespace", namespace)], &point)
     };
@@ -189,7 +198,7 @@ fn rule_drops_exactly_the_metrics_that_no_node_has_read() {
         let (is_ok, output, _) = run(&cluster.all[0], &period());
         is_ok.then_some(output)
     });
-    assert!(output.starts_with("5 metrics") && output.contains(": 6 of 26 series"), "{output}");
+    assert!(output.starts_with("5 metrics") && output.contains(": 6 of 28 series"), "{output}");
     let (varve, path) = (&cluster.all[0], "/api/v1/status/unused_metrics");
     let data = &get(varve, TENANT, path, &[("period", &period())]).json()["data"];
     let values = data["values"].as_array().expect("values is an array");
@@ -303,4 +312,40 @@ fn builtin_checks_and_web_ui_of_another_cluster_do_not_count_as_use() {
         http::get(&global.url("/api/v1/label/site/values"), &[("match[]", r#"{namespace="c"}"#)]);
     assert_eq!(sites.json()["data"], json!(["eu"]));
     assert_eq!(unused_names(&member), ["browsed", "checked"]);
+}
+
+#[test]
+fn exported_and_young_metrics_are_not_unused() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let names = ["by_parquet", "by_tsdb", "by_read_only_export", "mixed_count", "unread"];
+    let mut varve = start_with(dir.path(), &names.map(|name| [name, "eu", "a"]));
+    // The first samples are on both sides of the start of the period, usually in one block.
+    let ages = [("old", 60_000), ("young", -60_000), ("mixed_bucket", -60_000)];
+    let all = ages.map(|(name, ms)| series(&[("__name__", name)], &points(30 * DAY_MS + ms)));
+    assert_eq!(send(&varve.write_url(), TENANT, body(all.into())).status, 204);
+    let before_exports = ["by_parquet", "by_read_only_export", "by_tsdb", "old", "unread"];
+    assert_eq!(unused_names(&varve), before_exports);
+    varve.ship();
+    varve.kill();
+    varve.start();
+    assert_eq!(unused_names(&varve), before_exports);
+
+    let export = |bucket: &Path, format: &str, selector: &str| {
+        let mut command = crate::tools(dir.path());
+        command.args(["export", selector, "--tenant", TENANT, "--format", format]);
+        let output = command.args(["--match", selector, "--bucket-url"]).arg(bucket).output();
+        let output = output.expect("run varve");
+        assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+    };
+    let bucket = varve.data_dir().join("bucket");
+    export(&bucket, "parquet", "by_parquet");
+    export(&bucket, "tsdb", "by_tsdb");
+    // This copy of the bucket has a file in place of the directory for the records.
+    let read_only = dir.path().join("read-only");
+    varve.snapshot_dir(&bucket, &read_only);
+    let records = read_only.join("__varve/queried");
+    std::fs::remove_dir_all(&records).expect("remove the records");
+    std::fs::write(records, "").expect("block the directory");
+    export(&read_only, "parquet", "by_read_only_export");
+    assert_eq!(unused_names(&varve), ["old", "unread"]);
 }

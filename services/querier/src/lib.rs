@@ -41,6 +41,7 @@ mod usage;
 pub use activity::{MAX_LOAD_MINUTES, merge_activity, parse_query_id};
 pub use config::Config;
 pub use features::{Features, UnknownFeature};
+pub use last_queried::record_export;
 pub use limits::CostLimits;
 pub use service::{Service, StartError, start};
 pub use unused::ClusterUses;

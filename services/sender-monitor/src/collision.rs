@@ -33,6 +33,9 @@ const ALTERNATING_EXPR: &str = "max_over_time(process_start_time_seconds[5m] off
 const CREATED_EXPR: &str = r#"kube_namespace_created{namespace="kube-system"}
     or kube_namespace_created{exported_namespace="kube-system"}"#;
 
+/// The expressions that select all series that the check reads.
+pub const COLLISION_QUERIES: [&str; 2] = [CREATED_EXPR, ALTERNATING_EXPR];
+
 /// Returns the expression that is displayed for the alert.
 pub(crate) fn display_expr() -> String {
     format!("{CLUSTER_COUNT_EXPR} or count by (cluster, prometheus) ({ALTERNATING_EXPR})")

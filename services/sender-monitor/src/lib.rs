@@ -32,5 +32,6 @@ mod server_checks;
 mod stored_series;
 mod table;
 
+pub use collision::COLLISION_QUERIES;
 pub use gaps::gaps_of;
 pub use monitor::{Deps, Options, SenderMonitor, TenantSettings};

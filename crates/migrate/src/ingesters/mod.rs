@@ -3,6 +3,7 @@
 //! A tool is not a member of the cluster, and finds the ingesters in the cluster table. An import
 //! reads all reachable replicas. An export must be complete, so it reads the leaders (`leaders.rs`).
 
+mod exports;
 mod leaders;
 
 use std::sync::Arc;

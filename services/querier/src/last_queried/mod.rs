@@ -5,6 +5,7 @@
 //! metric names. If the exact metrics of a selector are unknown, the selector counts for all
 //! metrics, so that a metric in use never appears unused.
 
+mod exports;
 mod log;
 mod pending_file;
 mod recorder;
@@ -23,6 +24,7 @@ use varve_model::{Error, ErrorKind, TenantId, format};
 use varve_runtime::{Clock, ShutdownToken, spawn_blocking};
 use varve_service::TenantRegistry;
 
+pub use exports::record_export;
 pub(crate) use log::{Selector, SelectorLog};
 use recorder::Recorder;
 use terms::Term;

@@ -1,5 +1,6 @@
-//! Finds the metrics that no query has read for a period and that no rule needs (decision 97).
+//! Finds the metrics that have existed for a period without a read, and that no rule needs (decision 97).
 
+mod age;
 mod needed;
 
 use std::collections::BTreeSet;
@@ -67,6 +68,13 @@ impl Service {
             let used = log.used_since(since_ms).collect();
             let broad_selectors =
                 remove_used(&mut unused, used, &session, period, usage.range).await?;
+            // A loss before the period can only keep metrics off the list, so it is not a caveat.
+            let earlier = this.reader.session(tenant.clone());
+            let names = now.by_value.keys().filter(|name| unused.contains(family(name)));
+            let names = names.map(String::as_str).collect();
+            for name in age::younger_than(&earlier, names, since_ms).await? {
+                unused.remove(family(name));
+            }
             now.by_value.retain(|name, _| unused.contains(family(name)));
             before.by_value.retain(|name, _| now.by_value.contains_key(name));
 

@@ -3,16 +3,19 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
+use varve_bucket::Catalog;
+use varve_config::Config;
 use varve_migrate::commands::{export, export_parquet};
 use varve_migrate::export::ExportOptions;
 use varve_migrate::parquet_export::ParquetOptions;
 use varve_model::rollup::Resolution;
-use varve_model::{DAY_MS, TenantId};
+use varve_model::{DAY_MS, Matcher, TenantId};
+use varve_querier::record_export;
 use varve_runtime::config::HumanDuration;
 use varve_tsdb::StartTimestamps;
 
 use super::{context, ingesters, other_bucket, parse_external_labels, parse_selector, parse_time};
-use crate::cli::{Failure, RunFlags};
+use crate::cli::{Failure, RunFlags, print_warning};
 
 /// The file format of an export.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -82,22 +85,50 @@ pub(super) async fn run(flags: ExportFlags) -> Result<(), Failure> {
     if let Some(path) = &flags.destination_objstore_config_file {
         (destination, context.bucket_client) = other_bucket(path, &config)?;
     }
-    let (bucket, exported) = (context.catalog.bucket().clone(), options.tenant.clone());
     let range = super::parse_range(flags.start.as_deref(), flags.end.as_deref(), i64::MAX)?;
-    let check_no_loss = super::bucket::check_no_loss(&bucket, &exported, range);
-    if flags.format == Format::Tsdb {
-        export(context, &destination, options, flags.raw_only).await?;
-        return check_no_loss.await;
-    }
-    let ExportOptions { tenant, start, end, selectors, .. } = options;
-    let resolution = flags.resolution.unwrap_or_default();
-    let options = ParquetOptions { tenant, start, end, selectors, resolution };
-    let ingesters = match flags.bucket_only {
-        true => None,
-        false => Some(ingesters(&config, context.catalog.bucket()).await?),
+    let (catalog, ExportOptions { tenant, start, end, selectors, .. }) =
+        (context.catalog.clone(), options.clone());
+    let outcome = if flags.format == Format::Tsdb {
+        export(context, &destination, options, flags.raw_only).await
+    } else {
+        let (tenant, selectors) = (tenant.clone(), selectors.clone());
+        let resolution = flags.resolution.unwrap_or_default();
+        let options = ParquetOptions { tenant, start, end, selectors, resolution };
+        let ingesters = match flags.bucket_only {
+            true => None,
+            false => Some(ingesters(&config, catalog.bucket()).await?),
+        };
+        export_parquet(context, destination, ingesters, options).await
     };
-    export_parquet(context, destination, ingesters, options).await?;
-    check_no_loss.await
+    // A failed export has also delivered samples, unless its tenant does not exist.
+    if outcome.is_ok() || catalog.refresh(&tenant).await.is_ok_and(|at| at.block_count() > 0) {
+        record_use(&config, &catalog, &tenant, &selectors).await;
+    }
+    outcome?;
+    super::bucket::check_no_loss(catalog.bucket(), &tenant, range).await
+}
+
+/// Keeps the exported metrics off the list of unused metrics. An export needs only read access to the
+/// bucket, so an ingester stores the record if this process may not.
+async fn record_use(
+    config: &Config,
+    catalog: &Catalog,
+    tenant: &TenantId,
+    selectors: &[Vec<Matcher>],
+) {
+    let bucket = catalog.bucket();
+    let Err(error) = record_export(bucket, tenant, selectors, catalog.now_ms()).await else {
+        return;
+    };
+    if let Ok(ingesters) = ingesters(config, bucket).await
+        && ingesters.record_export(tenant, selectors).await
+    {
+        return;
+    }
+    print_warning(&format!(
+        "failed to record the export as a use of its metrics: {error}; allow writes to the bucket or \
+         connections to the ingesters, or these metrics can be listed as unused"
+    ));
 }
 
 /// Rejects the flags that have no effect on the selected format.

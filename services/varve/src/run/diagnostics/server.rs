@@ -10,10 +10,11 @@ use varve_cluster::Cluster;
 use varve_config::Role;
 use varve_disk::{Disk, RealDisk, Space};
 use varve_model::{Error, ErrorKind, TenantId};
+use varve_querier::record_export;
 use varve_runtime::spawn_blocking;
 use varve_wire::status::status;
-use varve_wire::v1;
 use varve_wire::v1::diagnostics_server::{Diagnostics, DiagnosticsServer};
+use varve_wire::{convert, v1};
 
 use crate::process_memory::resident_bytes;
 use crate::run::admin::ProcessAdmin;
@@ -96,12 +97,27 @@ impl Diagnostics for NodeDiagnostics {
         let failed = |error: Error| status(error.kind, error.message);
         let querier = self.admin.querier.get().ok_or_else(starting)?;
         let pending_selectors = querier.pending_selectors(&tenant).map_err(failed)?.into();
-        let mut rule_queries = Vec::new();
+        let mut rule_queries = Vec::from(varve_sender_monitor::COLLISION_QUERIES.map(String::from));
         if self.admin.config.has(Role::Ruler) {
             let services = self.admin.ruler.get().ok_or_else(starting)?;
-            rule_queries = services.ruler.rule_queries(&tenant).await.map_err(failed)?;
+            rule_queries.extend(services.ruler.rule_queries(&tenant).await.map_err(failed)?);
         }
         Ok(Response::new(v1::MetricUses { pending_selectors, rule_queries }))
+    }
+
+    async fn record_export(
+        &self,
+        request: Request<v1::Samples>,
+    ) -> Result<Response<v1::RecordExportResponse>, Status> {
+        let v1::Samples { scope, selectors } = request.into_inner();
+        let (tenant, _) = convert::read_scope(scope.as_ref())?;
+        let selectors = selectors.iter().map(|set| convert::read_matchers(&set.matchers));
+        let selectors = selectors.collect::<Result<Vec<_>, _>>()?;
+        let failed = |error: Error| status(error.kind, error.message);
+        let catalog = self.admin.catalog().map_err(failed)?;
+        let recorded = record_export(catalog.bucket(), &tenant, &selectors, catalog.now_ms());
+        recorded.await.map_err(failed)?;
+        Ok(Response::new(v1::RecordExportResponse {}))
     }
 
     async fn resources(
