@@ -20,3 +20,7 @@ mod tenants;
 
 pub use peers::Peers;
 pub use store::{Deps, StateStore, Upload};
+
+/// Time without a running ruler after which saved alerts are discarded, in milliseconds. Prometheus has
+/// the same limit for restoring alerts.
+pub const MAX_ALERT_STATE_AGE_MS: i64 = 3_600_000;

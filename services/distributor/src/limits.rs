@@ -456,6 +456,11 @@ impl Overrides {
         (&self.defaults, &self.tenants)
     }
 
+    /// Adds an entry for `tenant` unless it has one.
+    pub fn insert_missing(&mut self, tenant: &TenantId, patch: &LimitsPatch) {
+        self.tenants.entry(tenant.clone()).or_insert_with(|| self.defaults.with(patch));
+    }
+
     /// Returns these limits, extended to accept all samples that are within the retention of
     /// `other`.
     pub fn with_retention_of(&self, other: &Self) -> Self {

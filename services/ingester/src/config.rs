@@ -58,8 +58,9 @@ pub struct Config {
     /// Maximum backoff between shipping attempts while the bucket is unavailable. The backoff
     /// starts at 1s and doubles.
     pub ship_max_backoff: HumanDuration,
-    /// Whether to ship all samples during a graceful shutdown. This delays the shutdown until the
-    /// uploads finish and creates small blocks, but leaves no unshipped samples on the node.
+    /// Whether a graceful shutdown ships all partitions that the ingester leads. This delays the
+    /// shutdown and creates small blocks. Partitions without another replica are shipped in any case,
+    /// unless the bucket is inside the data directory.
     pub ship_on_shutdown: bool,
     /// Fraction of the disk in use at which writes are refused with 503, which senders retry.
     /// Writes are also refused below this level if there is not enough free space for the next seal

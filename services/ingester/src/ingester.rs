@@ -33,6 +33,7 @@ use crate::admission::Admission;
 use crate::confirm::CatalogReads;
 use crate::disk::DiskGuard;
 use crate::error::{IngesterError, Result};
+use crate::final_ship::FinalShipmentState;
 use crate::host::OpenRequest;
 use crate::hosted::{HostedReplica, Opener};
 use crate::links::Links;
@@ -89,8 +90,8 @@ pub struct StartedIngester {
     pub store: StoreServer<Ingester>,
     /// A handle to the ingester.
     pub ingester: Ingester,
-    /// Completes after shutdown, once all data is on disk (and in the bucket, if `ship_on_shutdown`
-    /// is set). An error is fatal for the process.
+    /// Completes after shutdown, once all data is on disk and the final shipment has
+    /// ended. An error is fatal for the process.
     pub task: JoinHandle<Result<(), IngesterError>>,
 }
 
@@ -143,6 +144,7 @@ pub struct Inner {
     pub(crate) is_stopping: AtomicBool,
     /// Whether the ingester has stopped with no unshipped samples on its disk.
     stopped_empty: AtomicBool,
+    pub(crate) final_shipment: FinalShipmentState,
     /// Closes incoming Raft streams from other ingesters.
     pub(crate) left: CancellationToken,
     /// Stops sealing, shipping and disk monitoring.
@@ -270,6 +272,7 @@ pub fn start(
             scratch,
             is_stopping: AtomicBool::new(false),
             stopped_empty: AtomicBool::new(false),
+            final_shipment: FinalShipmentState::default(),
             left: CancellationToken::new(),
             stop: CancellationToken::new(),
         }));
@@ -418,12 +421,6 @@ async fn work(
         shutdown.fail(&error);
         return Err(error);
     }
-    if ingester.config.ship_on_shutdown {
-        for hosted in ingester.hosted() {
-            if let Err(error) = ingester.ship_all(&hosted).await {
-                tracing::warn!(partition = hosted.id, %error, "failed to ship partition during shutdown");
-            }
-        }
-    }
+    ingester.ship_before_shutdown().await;
     Ok(())
 }

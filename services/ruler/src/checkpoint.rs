@@ -162,6 +162,12 @@ impl Checkpoints {
         self.inner.lock().latest(id, i64::MIN).map(|(position, _)| position.clone())
     }
 
+    /// Returns the last time at which a process is known to have run a group, even if its rules only
+    /// waited. That time is `i64::MAX` while this process runs the group.
+    pub(crate) fn last_run_ms(&self, id: &str) -> Option<i64> {
+        self.inner.lock().positions(id, i64::MIN).map(|(_, saved_ms)| saved_ms).max()
+    }
+
     /// Reads the position of a group that a running process evaluates, or is about to take over. The
     /// second argument of `read` is whether the position comes from such a process.
     pub(crate) fn live(&self, id: &str, now: i64, read: impl FnOnce(&Position, bool)) {
@@ -233,10 +239,15 @@ impl Inner {
     /// Returns the most advanced position in the checkpoints that were saved after `since`, with the
     /// time of its last update.
     fn latest(&self, id: &str, since: i64) -> Option<(&Position, i64)> {
+        self.positions(id, since).max_by_key(|(at, saved_ms)| (at.evaluated_ms, *saved_ms))
+    }
+
+    /// Returns the positions of a group in the checkpoints that were saved after `since`, each with the
+    /// time of its last update.
+    fn positions<'a>(&'a self, id: &str, since: i64) -> impl Iterator<Item = (&'a Position, i64)> {
         let own_ms = self.handed_over.get(id).copied().unwrap_or(i64::MAX);
-        let others = self.others.values().filter(|(version, _)| *version > since);
+        let others = self.others.values().filter(move |(version, _)| *version > since);
         let all = others.map(|(version, at)| (&**at, *version)).chain([(&self.own, own_ms)]);
-        let positions = all.filter_map(|(at, saved_ms)| Some((at.groups.get(id)?, saved_ms)));
-        positions.max_by_key(|(at, saved_ms)| (at.evaluated_ms, *saved_ms))
+        all.filter_map(move |(at, saved_ms)| Some((at.groups.get(id)?, saved_ms)))
     }
 }

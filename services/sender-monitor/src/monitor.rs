@@ -64,7 +64,7 @@ pub struct Options {
     pub resend_delay: HumanDuration,
 }
 
-/// The settings and deletions of each tenant.
+/// The settings, deletions and losses of each tenant.
 #[async_trait]
 pub trait TenantSettings: Send + Sync {
     /// Returns the `max_senders` limit.
@@ -75,6 +75,10 @@ pub trait TenantSettings: Send + Sync {
 
     /// Returns the labels with which a series is stored, or `None` if relabeling drops the series.
     fn relabel(&self, tenant: &TenantId, labels: &Labels) -> Option<Labels>;
+
+    /// Returns the periods in which the cluster may have lost stored samples, including the
+    /// acknowledged losses.
+    fn lost_periods(&self, tenant: &TenantId) -> Vec<TimeRange>;
 
     /// Returns the deletions, each limited to the time before its request.
     ///
@@ -214,8 +218,8 @@ impl SenderMonitor {
     pub fn problems(&self) -> Vec<v1::ClusterProblem> {
         let Some(Owner { alerts, servers, .. }) = &*self.owner.lock() else { return Vec::new() };
         let alerts = alerts.iter().flat_map(|(tenant, all)| builtin::problems(tenant, all));
-        let gaps =
-            servers.iter().flat_map(|(id, server)| gaps::problems(id, server, &self.options));
+        let servers = servers.iter().filter(|(id, _)| self.is_monitored(&id.tenant));
+        let gaps = servers.flat_map(|(id, server)| gaps::problems(id, server, &self.options));
         self.poll_problems.lock().iter().cloned().chain(alerts).chain(gaps).collect()
     }
 
@@ -276,6 +280,12 @@ impl SenderMonitor {
             join(self.poll(), self.deps.store.flush()).await;
             Ok(())
         })
+    }
+
+    /// Returns whether the senders of a tenant can cause alerts and problems. The senders of a tenant
+    /// with a deletion are expected to stop.
+    pub(crate) fn is_monitored(&self, tenant: &str) -> bool {
+        TenantId::new(tenant).is_ok_and(|tenant| !self.deps.tenants.deleted.contains(&tenant))
     }
 
     fn poll_interval(&self) -> Duration {
@@ -352,7 +362,7 @@ impl SenderMonitor {
         if self.owner.lock().as_ref().is_none_or(|owner| owner.term != term) {
             store.refresh().await;
             self.table.lock().adopt_forgotten(OwnerFields::load(store).forgotten);
-            *self.owner.lock() = Some(Owner::load(store, term));
+            *self.owner.lock() = Some(Owner::load(store, term, self.deps.clock.now_ms()));
         }
     }
 
@@ -377,6 +387,7 @@ impl SenderMonitor {
         for (tenant, alerts) in self.owner.lock().iter().flat_map(|owner| &owner.alerts) {
             saved.alerts.insert(tenant.clone(), alerts.values().cloned().collect());
         }
+        saved.restarted_ms = self.owner.lock().as_ref().and_then(|owner| owner.restarted_ms);
         for (id, server) in self.owner.lock().iter().flat_map(|owner| &owner.servers) {
             saved.gaps.push((id.clone(), server.gaps.clone()));
         }

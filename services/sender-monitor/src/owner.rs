@@ -6,7 +6,7 @@ use futures::{StreamExt, stream};
 use varve_alerting::AlertSink;
 use varve_alerting::alerts::{self, Alerts, Conditions, Durations};
 use varve_model::{Error, Labels, TenantId};
-use varve_ruler_state::StateStore;
+use varve_ruler_state::{MAX_ALERT_STATE_AGE_MS, StateStore};
 
 use crate::builtin::{self, BuiltinAlert};
 use crate::monitor::CHECK_CONCURRENCY;
@@ -26,14 +26,21 @@ pub(crate) struct Owner {
     /// The result of the last check that needs queries, by tenant and alert name.
     pub(crate) checks: BTreeMap<(String, &'static str), Conditions>,
     growth_checked_ms: i64,
+    /// See [`OwnerFields::restarted_ms`].
+    pub(crate) restarted_ms: Option<i64>,
     /// The state of the checks that read samples, by [`SenderId::without_replica`].
     pub(crate) servers: BTreeMap<SenderId, ServerState>,
 }
 
 impl Owner {
-    /// Continues with the alerts that the previous owner has saved.
-    pub(crate) fn load(store: &StateStore, term: Option<u64>) -> Self {
+    /// Continues with the alerts that the previous owner has saved, unless they are outdated.
+    pub(crate) fn load(store: &StateStore, term: Option<u64>, now: i64) -> Self {
         let mut saved = OwnerFields::load(store);
+        let is_outdated = (1..=now - MAX_ALERT_STATE_AGE_MS).contains(&saved.saved_ms);
+        if is_outdated {
+            (saved.alerts, saved.restarted_ms) = (BTreeMap::new(), Some(now));
+        }
+        let restarted_ms = saved.restarted_ms;
         let servers =
             std::mem::take(&mut saved.gaps).into_iter().map(|(id, gaps)| (id, gaps.into()));
         let (servers, alerts) = (servers.collect(), saved.into_alerts());
@@ -43,7 +50,7 @@ impl Owner {
                 checks.insert((tenant.clone(), name), alerts::active_conditions(all, name));
             }
         }
-        Self { term, alerts, checks, growth_checked_ms: i64::MIN, servers }
+        Self { term, alerts, checks, growth_checked_ms: i64::MIN, restarted_ms, servers }
     }
 
     /// Returns the tenant and labels of each active alert.
@@ -74,7 +81,8 @@ impl SenderMonitor {
                 self.set_result(&tenant, growth::ALERT, spikes);
             }
         };
-        let tenants = self.table.lock().tenants();
+        let mut tenants = self.table.lock().tenants();
+        tenants.retain(|tenant| self.is_monitored(tenant.as_str()));
         stream::iter(tenants).for_each_concurrent(CHECK_CONCURRENCY, check).await;
     }
 
@@ -103,8 +111,14 @@ impl SenderMonitor {
         let table = self.table.lock();
         let Some(owner) = &mut *self.owner.lock() else { return false };
         let before = owner.active_alerts();
-        let mut by_tenant = liveness::find(&table, now, self.options.down_after.as_ms());
-        owner.checks.retain(|(tenant, _), _| table.senders_of(tenant).next().is_some());
+        let down_after_ms = self.options.down_after.as_ms();
+        let mut by_tenant = liveness::find(&table, now, down_after_ms);
+        // A sender that was down in an outdated state may have returned long ago.
+        let is_known = owner.restarted_ms.is_none_or(|ms| (now - ms).abs() >= down_after_ms);
+        by_tenant.retain(|tenant, _| is_known && self.is_monitored(tenant));
+        owner.checks.retain(|(tenant, _), _| {
+            table.senders_of(tenant).next().is_some() && self.is_monitored(tenant)
+        });
         for ((tenant, _), conditions) in &owner.checks {
             by_tenant.entry(tenant.clone()).or_default().extend(conditions.clone());
         }
@@ -117,7 +131,11 @@ impl SenderMonitor {
             let tenant_alerts = owner.alerts.entry(tenant).or_default();
             alerts::update(tenant_alerts, &conditions, now, Durations::default());
         }
-        owner.alerts.retain(|_, alerts| !alerts.is_empty());
+        // A purged tenant has lost its own Alertmanagers.
+        let is_purged = |tenant: TenantId| self.deps.tenants.deleted.is_purged(&tenant);
+        owner.alerts.retain(|tenant, alerts| {
+            !alerts.is_empty() && !TenantId::new(tenant).is_ok_and(is_purged)
+        });
 
         if self.deps.store.has_several_tenants(owner.alerts.keys().map(String::as_str)) {
             self.deps.notifier.label_tenants();

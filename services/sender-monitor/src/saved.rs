@@ -28,6 +28,8 @@ pub(crate) struct SavedState<S = Vec<(SenderId, Sender)>> {
     pub(crate) polled_ms: Option<i64>,
     pub(crate) senders: S,
     pub(crate) alerts: BTreeMap<String, Vec<Alert>>,
+    /// The last time at which an owner discarded the alerts, because they were outdated.
+    pub(crate) restarted_ms: Option<i64>,
     pub(crate) forgotten: Vec<(SenderId, i64)>,
     /// The gaps of each server. Release 0.2.0 does not save them.
     pub(crate) gaps: Vec<(SenderId, GapList)>,

@@ -57,7 +57,9 @@ impl SenderMonitor {
                 alerts.retain(|labels, _| servers.contains_key(&server_of(tenant, labels)));
             }
         }
-        let servers = servers.into_iter().filter(|(_, replicas)| !replicas.is_empty());
+        let servers = servers
+            .into_iter()
+            .filter(|(id, replicas)| !replicas.is_empty() && self.is_monitored(&id.tenant));
         let servers: Vec<_> = servers.collect();
         let check = |(id, replicas): (SenderId, Vec<Replica>)| async move {
             let Some(stored) = self.stored_series(&id) else { return };

@@ -34,7 +34,10 @@ pub(crate) fn encode(records: &Records) -> Result<Vec<u8>, Error> {
 /// Decodes records. A damaged copy has no records.
 fn decode(json: &[u8]) -> Records {
     let by_name: BTreeMap<String, Record> = serde_json::from_slice(json).unwrap_or_default();
-    by_name.iter().filter_map(|(name, record)| Some((TenantId::new(name).ok()?, *record))).collect()
+    by_name
+        .into_iter()
+        .filter_map(|(name, record)| Some((TenantId::new(&name).ok()?, record)))
+        .collect()
 }
 
 /// Reads the records in a file. A missing or unreadable file has no records.

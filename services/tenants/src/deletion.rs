@@ -59,6 +59,10 @@ impl TenantManager {
         let tenants = &self.deps.tenants;
         tenants.deleted.replace(deletions.collect());
         tenants.known.retain(|tenant| !tenants.deleted.is_purged(tenant));
+        let kept = records
+            .iter()
+            .filter_map(|(id, new)| Some((id.clone(), (new.deletion?.state, new.limits.clone()?))));
+        self.deps.kept_limits.apply(kept.collect());
     }
 
     /// Reloads the deletions on all nodes, and fails if that fails on a node that is up. The other
@@ -99,7 +103,9 @@ impl TenantManager {
             purge_at_ms: now_ms.saturating_add(grace_period.as_ms()),
             changed_ms: now_ms,
         };
-        self.change(tenant, current, Some(deletion)).await?;
+        let mut record = current.next(Some(deletion));
+        record.limits = self.deps.kept_limits.configured(tenant).or(record.limits);
+        self.change(tenant, record).await?;
         tracing::info!(%tenant, %grace_period, "scheduled the deletion of a tenant");
         Ok(deletion)
     }
@@ -122,7 +128,7 @@ impl TenantManager {
             Some(DeletionState::Deleted) if self.has_data(tenant).await? => {
                 let (state, changed_ms) = (DeletionState::Purging, self.bucket_time_ms().await?);
                 let again = current.deletion.map(|old| TenantDeletion { state, changed_ms, ..old });
-                self.change(tenant, current, again).await?;
+                self.change(tenant, current.next(again)).await?;
                 let message = format!(
                     "tenant {tenant} has received data since its deletion and is being purged \
                      again; restore its name afterward"
@@ -130,35 +136,29 @@ impl TenantManager {
                 Err(Error::new(ErrorKind::Conflict, message))
             }
             Some(state @ (DeletionState::Scheduled | DeletionState::Deleted)) => {
-                self.change(tenant, current, None).await?;
+                self.change(tenant, current.next(None)).await?;
                 tracing::info!(%tenant, ?state, "restored a tenant");
                 Ok(())
             }
         }
     }
 
-    /// Creates the record that follows `previous`. Returns `None` if another change came first.
+    /// Creates a record from [`Record::next`]. Returns `None` if another change came first.
     pub(crate) async fn append_record(
         &self,
         tenant: &TenantId,
-        previous: Record,
-        deletion: Option<TenantDeletion>,
+        record: Record,
     ) -> Result<Option<Record>, Error> {
-        let result = records::append(self.bucket(), tenant, previous, deletion).await;
+        let result = records::append(self.bucket(), tenant, record).await;
         // Even after a conflict or an error, the bucket may have a record that no node knows. The
         // other nodes read the records once they differ from the records of this node.
         self.records_may_differ.notify_one();
         result
     }
 
-    /// Stores the state that follows `current`, and notifies all nodes.
-    async fn change(
-        &self,
-        tenant: &TenantId,
-        current: Record,
-        deletion: Option<TenantDeletion>,
-    ) -> Result<(), Error> {
-        if self.append_record(tenant, current, deletion).await?.is_none() {
+    /// Stores the next record of a tenant, and notifies all nodes.
+    async fn change(&self, tenant: &TenantId, record: Record) -> Result<(), Error> {
+        if self.append_record(tenant, record).await?.is_none() {
             let message = format!(
                 "the deletion of tenant {tenant} was changed concurrently; check its state with \
                  `varve tenants show {}`",

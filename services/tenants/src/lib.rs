@@ -21,5 +21,5 @@ mod usage;
 mod wipe;
 
 pub use config::Config;
-pub use manager::{Deps, Roles, StoredSize, TenantManager};
+pub use manager::{Deps, KeptLimits, RecordedLimits, Roles, StoredSize, TenantManager};
 pub use records::{check_not_deleted, recorded_state};

@@ -16,7 +16,7 @@ use varve_bucket::{Catalog, ObjectPath};
 use varve_cluster::{Cluster, RoleMembersFn};
 use varve_model::{Error, TenantId};
 use varve_runtime::{Clock, ShutdownToken, Watchdog};
-use varve_service::{TenantDeletion, TenantList, TenantRegistry, Tenants};
+use varve_service::{DeletionState, TenantDeletion, TenantList, TenantRegistry, Tenants};
 use varve_wire::v1;
 
 use crate::Config;
@@ -87,12 +87,27 @@ pub trait Roles: Send + Sync {
     async fn wipe_caches(&self, tenants: &[TenantId]) -> Result<(), Error>;
 }
 
+/// The limits that a tenant with a deletion keeps when its entry is removed from the configuration. The
+/// `varve` binary implements this trait.
+pub trait KeptLimits: Send + Sync {
+    /// Returns the limits to keep, or `None` if the configuration has no entry for the tenant.
+    fn configured(&self, tenant: &TenantId) -> Option<serde_json::Value>;
+
+    /// Replaces the recorded limits of all tenants. They are in effect on return.
+    fn apply(&self, recorded: RecordedLimits);
+}
+
+/// The state of each deletion that has limits, with the result of [`KeptLimits::configured`].
+pub type RecordedLimits = BTreeMap<TenantId, (DeletionState, serde_json::Value)>;
+
 /// The dependencies of a [`TenantManager`].
 pub struct Deps {
     /// The usage and the deletions, shared with the roles of this process.
     pub tenants: Arc<TenantRegistry>,
     /// The roles that hold the data of tenants.
     pub roles: Arc<dyn Roles>,
+    /// The limits of the tenants that have a deletion.
+    pub kept_limits: Arc<dyn KeptLimits>,
     /// The catalogs of all tenants, and their bucket.
     pub catalog: Arc<Catalog>,
     /// The nodes of the cluster.

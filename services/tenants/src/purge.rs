@@ -52,7 +52,7 @@ impl TenantManager {
             let timed_out = |_| {
                 Err(Error::new(ErrorKind::Timeout, format!("timed out after {PURGE_TIMEOUT:?}")))
             };
-            let result = timeout(PURGE_TIMEOUT, self.purge(&tenant, record)).await;
+            let result = timeout(PURGE_TIMEOUT, self.purge(&tenant, &record)).await;
             let name_tenant = |e: Error| Error::new(e.kind, format!("tenant {tenant}: {e}"));
             outcome = outcome.and(result.unwrap_or_else(timed_out).map_err(name_tenant));
         }
@@ -67,22 +67,34 @@ impl TenantManager {
             let Some(deletion) = record.deletion else { continue };
             let record = match deletion.state {
                 DeletionState::Scheduled if self.has_passed(deletion.purge_at_ms).await? => {
-                    self.advance(&tenant, record, DeletionState::Purging).await?
+                    self.advance(&tenant, &record, DeletionState::Purging).await?
                 }
-                DeletionState::Scheduled => None,
+                DeletionState::Scheduled => {
+                    self.update_kept_limits(&tenant, &record).await?;
+                    None
+                }
                 DeletionState::Purging => Some(record),
                 // A node that could not read the deletions may have accepted writes. If the check
                 // fails, the purge reports the cause.
                 DeletionState::Deleted
                     if self.had_series(&tenant) && self.has_data(&tenant).await.unwrap_or(true) =>
                 {
-                    self.advance(&tenant, record, DeletionState::Purging).await?
+                    self.advance(&tenant, &record, DeletionState::Purging).await?
                 }
                 DeletionState::Deleted => None,
             };
             due.extend(record.map(|record| (tenant, record)));
         }
         Ok(due)
+    }
+
+    /// Records the tenant's limits again if its entry has changed since `record`.
+    async fn update_kept_limits(&self, tenant: &TenantId, record: &Record) -> Result<(), Error> {
+        let limits = self.deps.kept_limits.configured(tenant);
+        if limits.is_some() && limits != record.limits {
+            self.append_record(tenant, Record { limits, ..record.next(record.deletion) }).await?;
+        }
+        Ok(())
     }
 
     /// Returns whether both this node's clock and the bucket's clock have reached `time_ms`.
@@ -108,22 +120,22 @@ impl TenantManager {
     async fn advance(
         &self,
         tenant: &TenantId,
-        record: Record,
+        record: &Record,
         state: DeletionState,
     ) -> Result<Option<Record>, Error> {
         let changed_ms = self.bucket_time_ms().await?;
         let deletion = record.deletion.map(|old| TenantDeletion { state, changed_ms, ..old });
-        self.append_record(tenant, record, deletion).await
+        self.append_record(tenant, record.next(deletion)).await
     }
 
-    async fn is_unchanged(&self, tenant: &TenantId, record: Record) -> Result<bool, Error> {
-        Ok(records::newest(self.bucket(), tenant).await? == record)
+    async fn is_unchanged(&self, tenant: &TenantId, record: &Record) -> Result<bool, Error> {
+        Ok(records::newest(self.bucket(), tenant).await? == *record)
     }
 
     fn purge<'a>(
         &'a self,
         tenant: &'a TenantId,
-        record: Record,
+        record: &'a Record,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             self.deps.roles.ship_samples(whole_tenant(tenant)).await?;
@@ -143,7 +155,7 @@ impl TenantManager {
 
     /// Removes all blocks from the catalog. A deletion of all series covers the blocks that the
     /// catalog does not list, and provides a receipt.
-    async fn remove_blocks(&self, tenant: &TenantId, record: Record) -> Result<(), Error> {
+    async fn remove_blocks(&self, tenant: &TenantId, record: &Record) -> Result<(), Error> {
         let catalog = &self.deps.catalog;
         let started_ms = record.deletion.map_or(0, |deletion| deletion.changed_ms);
         let mut snapshot = catalog.refresh(tenant).await?;
@@ -162,7 +174,7 @@ impl TenantManager {
     }
 
     /// Deletes the uploaded rules, alert state, pushed groups and queried selectors.
-    async fn remove_objects(&self, tenant: &TenantId, record: Record) -> Result<(), Error> {
+    async fn remove_objects(&self, tenant: &TenantId, record: &Record) -> Result<(), Error> {
         let mut objects = self.deps.roles.alert_state_objects(tenant).await?;
         for directory in paths::tenant_directories(tenant) {
             objects.extend(self.bucket().list(&directory).await?.into_iter().map(|o| o.path));

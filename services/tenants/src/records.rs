@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use futures::stream::{self, StreamExt};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use varve_bucket::{Bucket, PutOutcome, paths};
 use varve_model::format::Data;
 use varve_model::{Error, ErrorKind, TenantId};
@@ -19,11 +20,28 @@ const MAX_RECORD_BYTES: u64 = 64 << 10;
 const READ_CONCURRENCY: usize = 32;
 
 /// One state of a tenant's deletion. The default precedes the first record.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
     pub(crate) number: u64,
     /// The deletion, or `None` if the tenant was restored.
     pub(crate) deletion: Option<TenantDeletion>,
+    /// The limits that the tenant keeps if its entry is removed, or `None` if it has had no entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) limits: Option<Value>,
+}
+
+impl Record {
+    /// Returns the record that follows this record. The limits are kept as long as there is a deletion.
+    pub(crate) fn next(&self, deletion: Option<TenantDeletion>) -> Self {
+        let limits = deletion.and(self.limits.clone());
+        Self { number: self.number + 1, deletion, limits }
+    }
+
+    /// Returns whether the record may be a copy from release 0.3.0, which omits the limits.
+    fn may_lack_limits(&self) -> bool {
+        self.limits.is_none()
+            && self.deletion.is_some_and(|at| at.state == DeletionState::Scheduled)
+    }
 }
 
 /// The newest record of each tenant.
@@ -35,6 +53,8 @@ struct RecordObject {
     /// A random value, with which a retried request recognizes its own object.
     token: String,
     deletion: Option<TenantDeletion>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    limits: Option<Value>,
 }
 
 /// Returns the newest record of a tenant.
@@ -79,7 +99,9 @@ pub(crate) async fn update(bucket: &Bucket, records: &mut Records) -> Result<(),
     let mut numbers = BTreeMap::new();
     numbers.extend(objects.iter().filter_map(|object| paths::parse_tenant_deletion(&object.path)));
     records.retain(|tenant, _| numbers.contains_key(tenant));
-    numbers.retain(|tenant, number| records.get(tenant).is_none_or(|old| old.number != *number));
+    numbers.retain(|tenant, number| {
+        records.get(tenant).is_none_or(|old| old.number != *number || old.may_lack_limits())
+    });
     let reads = stream::iter(numbers).map(|(tenant, number)| async move {
         read(bucket, &tenant, number).await.map(|record| (tenant, record))
     });
@@ -90,28 +112,35 @@ pub(crate) async fn update(bucket: &Bucket, records: &mut Records) -> Result<(),
     outcome
 }
 
-/// Creates the record that follows `previous`. Returns `None` if another change came first.
+/// Creates a record from [`Record::next`]. Returns `None` if another change came first.
 pub(crate) async fn append(
     bucket: &Bucket,
     tenant: &TenantId,
-    previous: Record,
-    deletion: Option<TenantDeletion>,
+    record: Record,
 ) -> Result<Option<Record>, Error> {
     let token = format!("{:032x}", u128::from_le_bytes(random_bytes()));
     let format = Data::TenantDeletion.write_version().into();
-    let json = serde_json::to_vec(&RecordObject { format, token, deletion });
+    let Record { number, deletion, limits } = record.clone();
+    let json = serde_json::to_vec(&RecordObject { format, token, deletion, limits });
     let json = json.map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))?;
-    let number = previous.number + 1;
+    if json.len() as u64 > MAX_RECORD_BYTES {
+        return Err(Error::invalid(format!(
+            "the alertmanagers limit of tenant {tenant} exceeds the {MAX_RECORD_BYTES} bytes of a \
+             deletion record; shorten it"
+        )));
+    }
     let outcome =
         bucket.put_if_absent(&paths::tenant_deletion(tenant, number), json.into()).await?;
-    Ok((outcome == PutOutcome::Created).then_some(Record { number, deletion }))
+    Ok((outcome == PutOutcome::Created).then_some(record))
 }
 
 async fn read(bucket: &Bucket, tenant: &TenantId, number: u64) -> Result<Record, Error> {
     let path = paths::tenant_deletion(tenant, number);
     let cause = match serde_json::from_slice(&bucket.get(&path, MAX_RECORD_BYTES).await?) {
-        Ok(RecordObject { format, deletion, .. }) if Data::TenantDeletion.can_read(format) => {
-            return Ok(Record { number, deletion });
+        Ok(RecordObject { format, deletion, limits, .. })
+            if Data::TenantDeletion.can_read(format) =>
+        {
+            return Ok(Record { number, deletion, limits });
         }
         Ok(RecordObject { format, .. }) => format!("format {format} is not supported"),
         Err(error) => error.to_string(),

@@ -69,9 +69,10 @@ fn sum_uses_the_newest_stored_size_and_the_busiest_distributor() {
 async fn purge_cannot_start_after_a_cancellation() {
     let (bucket, id) = (bucket("canceled"), tenant("a*"));
     let scheduled = deletion(DeletionState::Scheduled);
-    let first = records::append(&bucket, &id, Record::default(), scheduled).await.unwrap().unwrap();
-    let canceled = records::append(&bucket, &id, first, None).await.unwrap().unwrap();
-    let purging = records::append(&bucket, &id, first, deletion(DeletionState::Purging));
+    let first = Record::default().next(scheduled);
+    let first = records::append(&bucket, &id, first).await.unwrap().unwrap();
+    let canceled = records::append(&bucket, &id, first.next(None)).await.unwrap().unwrap();
+    let purging = records::append(&bucket, &id, first.next(deletion(DeletionState::Purging)));
     assert_eq!(purging.await.unwrap(), None);
     assert_eq!(records::newest(&bucket, &id).await.unwrap(), canceled);
     assert_eq!(records::newest(&bucket, &tenant("a")).await.unwrap(), Record::default());
@@ -81,16 +82,18 @@ async fn purge_cannot_start_after_a_cancellation() {
 async fn damaged_record_does_not_hide_other_deletions() {
     let (bucket, scheduled) = (bucket("damaged"), deletion(DeletionState::Scheduled));
     bucket.put(&paths::tenant_deletion(&tenant("a"), 1), "{".into()).await.unwrap();
-    records::append(&bucket, &tenant("b"), Record::default(), scheduled).await.unwrap();
-    let mut all = Records::new();
+    let record = Record { number: 1, deletion: scheduled, limits: Some("kept".into()) };
+    records::append(&bucket, &tenant("b"), record.clone()).await.unwrap();
+    // A copy from release 0.3.0 lacks the limits.
+    let mut all = Records::from([(tenant("b"), Record { limits: None, ..record.clone() })]);
     assert_eq!(records::update(&bucket, &mut all).await.unwrap_err().kind, ErrorKind::Corrupt);
-    assert_eq!(all, Records::from([(tenant("b"), Record { number: 1, deletion: scheduled })]));
+    assert_eq!(all, Records::from([(tenant("b"), record)]));
 }
 
 #[test]
 fn caches_are_wiped_once_after_a_purge_even_if_the_name_was_restored() {
-    let deleted = Record { number: 3, deletion: deletion(DeletionState::Deleted) };
-    assert_eq!([0, 2, 3].map(|handled| may_follow_purge(deleted, handled)), [true, true, false]);
-    let restored = Record { number: 4, deletion: None };
-    assert_eq!([1, 2, 3].map(|handled| may_follow_purge(restored, handled)), [true, true, false]);
+    let deleted = Record { number: 3, deletion: deletion(DeletionState::Deleted), limits: None };
+    assert_eq!([0, 2, 3].map(|handled| may_follow_purge(&deleted, handled)), [true, true, false]);
+    let restored = Record { number: 4, deletion: None, limits: None };
+    assert_eq!([1, 2, 3].map(|handled| may_follow_purge(&restored, handled)), [true, true, false]);
 }

@@ -18,7 +18,7 @@ use crate::{TenantManager, copies};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Returns whether a purge may have ended after the record with the number `handled`.
-pub(crate) fn may_follow_purge(newest: Record, handled: u64) -> bool {
+pub(crate) fn may_follow_purge(newest: &Record, handled: u64) -> bool {
     match newest.number.saturating_sub(handled) {
         0 => false,
         1 => newest.deletion.is_some_and(|deletion| deletion.state == DeletionState::Deleted),
@@ -52,7 +52,7 @@ impl TenantManager {
         }
         let mut purged = Vec::<TenantId>::new();
         for (tenant, record) in &records {
-            if may_follow_purge(*record, handled.get(tenant).map_or(0, |old| old.number)) {
+            if may_follow_purge(record, handled.get(tenant).map_or(0, |old| old.number)) {
                 purged.push(tenant.clone());
             }
         }

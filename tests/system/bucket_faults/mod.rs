@@ -2,6 +2,7 @@
 
 mod backfill;
 mod backups;
+mod clean_stop;
 mod damage;
 mod disappearing;
 mod memory;

@@ -127,3 +127,47 @@ fn gap_of_one_queue_is_reported_until_it_is_repaired_or_dismissed() {
     let secret = http::get(&varve.url("/api/v1/query"), &[("query", "secret[1h]")]).json();
     assert_eq!(secret["data"]["result"], json!([]));
 }
+
+#[test]
+fn searched_period_that_a_restore_has_lost_is_a_gap() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let [bucket, backup] = ["bucket", "backup"].map(|name| dir.path().join(name));
+    let node = |name| {
+        Varve::new(BINARY, name, dir.path()).bucket(&bucket.to_string_lossy()).config(FAST_CHECKS)
+    };
+    let run = |command: &str, flags: &[&str]| {
+        let mut varve = std::process::Command::new(BINARY);
+        varve.current_dir(dir.path()).arg(command).arg(&backup).args(flags);
+        let output = varve.arg("--bucket-url").arg(&bucket).output().expect("run varve");
+        assert!(output.status.success(), "{output:?}");
+    };
+    // Writes ten scrapes that end at `end_ms`, and returns their period.
+    let write = |varve: &Varve, end_ms: i64| {
+        let samples: Vec<_> = (0..10).rev().map(|scrape| (end_ms - scrape * 1_000, 1.0)).collect();
+        let labels = [("__name__", "up"), ("cluster", "eu"), ("prometheus", "k8s")];
+        let response = send(&varve.write_url(), "anonymous", body(vec![series(&labels, &samples)]));
+        assert_eq!(response.status, 204, "{}", response.body);
+        TimeRange::new(samples[0].0, end_ms)
+    };
+    let mut first = node("first").started();
+    let before = write(&first, SystemClock.now_ms() - 3_600_000);
+    first.terminate();
+    run("backup", &[]);
+    std::fs::remove_dir_all(&bucket).expect("lose the bucket");
+
+    let mut varve = node("second").started();
+    let after = write(&varve, SystemClock.now_ms());
+    wait_for("the search has passed the lost hour", TIMEOUT, || {
+        let sender = [("cluster", "eu"), ("prometheus", "k8s")];
+        let gaps = http::get(&varve.url("/api/v1/write/gaps"), &sender).json();
+        (gaps["data"]["checkedMs"].as_i64()? > after.start).then_some(())
+    });
+    varve.terminate();
+    run("restore", &["--yes"]);
+    varve.start();
+    wait_for("the lost hour is a gap", TIMEOUT, || {
+        write(&varve, SystemClock.now_ms());
+        let gaps = gaps_in(&http::get(&varve.url("/api/v1/senders"), &[]).json(), "eu");
+        gaps.iter().any(|gap| gap.start == before.end && gap.end >= after.start).then_some(())
+    });
+}

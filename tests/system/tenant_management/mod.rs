@@ -2,6 +2,7 @@
 
 mod creation;
 mod deletion;
+mod offboarding;
 mod usage;
 
 use std::path::{Path, PathBuf};

@@ -48,6 +48,11 @@ impl DeletedTenants {
         self.0.read().clone()
     }
 
+    /// Returns whether the tenant has a deletion in any state.
+    pub fn contains(&self, tenant: &TenantId) -> bool {
+        self.0.read().contains_key(tenant)
+    }
+
     /// Returns whether the tenant has a deletion whose grace period has ended.
     pub fn is_purged(&self, tenant: &TenantId) -> bool {
         self.0.read().get(tenant).is_some_and(|deletion| deletion.state != DeletionState::Scheduled)

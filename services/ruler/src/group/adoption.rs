@@ -12,9 +12,6 @@ use super::{GroupState, Shared};
 use crate::rules::{Group, GroupKey, Rule};
 use crate::state::{self, SavedState, StateSummary};
 
-/// Maximum age of a saved state from which alerts are adopted. Prometheus has the same limit for
-/// restoring alerts.
-const MAX_STATE_AGE_MS: i64 = 3_600_000;
 /// Time by which a move may delay an evaluation without restarting `for`, in addition to two
 /// evaluation intervals.
 const MOVE_TOLERANCE_MS: i64 = 5_000;
@@ -27,7 +24,7 @@ pub(crate) type StateCache = Option<Vec<CachedState>>;
 pub(crate) struct CachedState {
     key: GroupKey,
     summary: StateSummary,
-    /// The whole state, once a search has needed it.
+    /// The whole state, once a search has needed it. It is empty if the state was outdated.
     parsed: Option<Arc<SavedState>>,
 }
 
@@ -94,18 +91,14 @@ impl Shared {
         let mut cache = self.state_cache.lock();
         let all =
             cache.get_or_insert_with(|| self.store.list().into_iter().filter_map(read).collect());
-        // A group that waits for its cluster keeps its last evaluation time.
-        let oldest = self.clock.now_ms() - MAX_STATE_AGE_MS;
-        let is_recent = |state: &SavedState| {
-            state.evaluated_ms.max(self.store.version(&state::name(&state.group))) > oldest
-        };
         let others = all.iter_mut().filter(|other| {
             let mut identities = other.summary.rules.iter().map(|rule| &rule.signature.identity);
             other.key != *key && other.key.has_scope_of(key) && identities.any(|id| id == identity)
         });
         let parse = |CachedState { summary, parsed, .. }: &mut CachedState| {
-            Arc::clone(parsed.get_or_insert_with(|| Arc::new(self.saved_state(&summary.group))))
+            let read = || Some(self.saved_state(&summary.group)).filter(|at| !self.is_outdated(at));
+            Arc::clone(parsed.get_or_insert_with(|| Arc::new(read().unwrap_or_default())))
         };
-        others.map(parse).filter(|state| is_recent(state)).collect()
+        others.map(parse).collect()
     }
 }

@@ -177,7 +177,13 @@ impl GroupRunner {
             return;
         }
         for (i, next_ms) in due {
-            let decision = input.decide(i, (next_ms, newest)).await;
+            // The last samples before a long stop must not fire the discarded alerts again.
+            let restart_ms = self.state.lock().alerts_restart_ms;
+            let first = match restart_ms.filter(|_| !group.rules[i].is_recording()) {
+                Some(ms) => group.schedule.last(ms).clamp(next_ms, newest),
+                None => next_ms,
+            };
+            let decision = input.decide(i, (first, newest)).await;
             tracing::trace!(group = group.key.id(), rule = i, next_ms, ?decision, "checked input");
             let mut state = self.state.lock();
             state.rules[i].record_decision(decision.slot, decision.wait);

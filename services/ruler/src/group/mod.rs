@@ -160,6 +160,10 @@ impl GroupRunner {
             repeated: Notify::new(),
             duplicates: Mutex::default(),
         };
+        // The new position would make the discarded alerts appear recent.
+        if runner.state.lock().alerts_restart_ms.is_some() {
+            runner.save(false);
+        }
         runner.report_position();
         runner
     }

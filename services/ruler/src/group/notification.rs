@@ -13,6 +13,10 @@ impl GroupRunner {
     /// Alertmanager identifies alerts only by their labels. A resolved alert is therefore withheld
     /// while another rule of the group fires an alert with the same labels.
     pub(super) fn send_alerts(&self, state: &mut GroupState, i: usize) {
+        // A purged tenant has lost its own Alertmanagers, and its groups are about to stop.
+        if self.shared.tenants.deleted.is_purged(&state.group.key.tenant) {
+            return;
+        }
         let mut alerts = std::mem::take(&mut state.rules[i].alerts);
         let fires_elsewhere = |alert: &Alert| {
             let mut others = state.rules.iter().filter_map(|rule| rule.alerts.get(&alert.labels));

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use varve_ruler_state::Upload;
+use varve_ruler_state::{MAX_ALERT_STATE_AGE_MS, Upload};
 use varve_runtime::run_cpu_intensive;
 
 use super::rule_state::Failure;
@@ -66,10 +66,24 @@ impl Shared {
         saved.chain(positioned).collect()
     }
 
-    /// Returns the state of a group, including the alerts of rules that have moved into it.
+    /// Returns whether a group has a saved state, and no ruler has run the group for
+    /// [`MAX_ALERT_STATE_AGE_MS`].
+    pub(super) fn is_outdated(&self, saved: &SavedState) -> bool {
+        let saved_ms = self.store.version(&state::name(&saved.group)).max(saved.evaluated_ms);
+        let run_ms = saved_ms.max(self.checkpoints.last_run_ms(&saved.group).unwrap_or(0));
+        run_ms > 0 && run_ms <= self.clock.now_ms() - MAX_ALERT_STATE_AGE_MS
+    }
+
+    /// Returns the state of a group, including the alerts of rules that have moved into it. The alerts
+    /// of an outdated state are discarded.
     pub(crate) fn load_state(&self, group: &Arc<Group>) -> GroupState {
-        let saved = self.saved_state(&group.key.id());
-        let mut state = GroupState::new(Arc::clone(group), saved, self.clock.now_ms());
+        let (mut saved, now) = (self.saved_state(&group.key.id()), self.clock.now_ms());
+        let is_outdated = self.is_outdated(&saved);
+        if is_outdated {
+            saved.alerts.clear();
+        }
+        let mut state = GroupState::new(Arc::clone(group), saved, now);
+        state.alerts_restart_ms = is_outdated.then_some(now);
         self.adopt_alerts(&mut state);
         state
     }

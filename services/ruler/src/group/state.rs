@@ -37,6 +37,8 @@ pub(crate) struct GroupState {
     pub(super) removed_output: Option<Output>,
     /// The clusters whose samples were missing in recent results of the recording rules.
     pub(super) incomplete: BTreeMap<String, IncompleteResults>,
+    /// The time at which outdated alerts were discarded. Earlier slots send no notifications.
+    pub(super) alerts_restart_ms: Option<i64>,
 }
 
 impl GroupState {
@@ -57,6 +59,7 @@ impl GroupState {
             removed,
             removed_output: None,
             incomplete: BTreeMap::new(),
+            alerts_restart_ms: None,
         };
         state.assign(&group.rules, now);
         let written_ms = output.as_ref().map_or(evaluated_ms - group.offset, |at| at.time_ms);

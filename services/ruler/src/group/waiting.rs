@@ -24,9 +24,13 @@ impl GroupRunner {
         first.map(|(wait, slot)| (wait.clone(), slot))
     }
 
-    /// Returns by how many milliseconds the oldest evaluation that has yet to run is overdue.
+    /// Returns by how many milliseconds the oldest evaluation that has yet to run is overdue. Returns 0
+    /// for a tenant with a deletion, whose senders are expected to stop.
     pub(crate) fn delay_ms(&self) -> i64 {
         let state = self.state.lock();
+        if self.shared.tenants.deleted.contains(&state.group.key.tenant) {
+            return 0;
+        }
         let first = |at: &RuleState| at.repeat.as_ref().map_or(at.next_ms, |of| of.slots.start);
         let slot = state.rules.iter().map(first).min().unwrap_or(state.next_ms);
         (self.shared.clock.now_ms() - slot).max(0)

@@ -66,6 +66,49 @@ async fn alerts_survive_a_restart_without_either_the_bucket_or_the_disk() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn saved_alerts_fire_after_an_hour_without_rulers_only_if_their_condition_holds() {
+    for (minutes, has_disk, holds) in
+        [(50, false, false), (59, true, false), (61, true, false), (1_200, false, true)]
+    {
+        let mut world = firing_with(1, "for: 5m, keep_firing_for: 30m").await;
+        world.kill(1);
+        if !has_disk {
+            world.erase_disk(1);
+        }
+        let gap_end = if holds { world.now() + minutes as i64 * 60_000 } else { i64::MAX };
+        world.data.lock().broken_gap = world.now()..gap_end;
+        world.run(minutes).await;
+        // A second restart must not mistake the alerts for recent ones.
+        world.start(1);
+        let expected = if minutes < 60 { (2, true) } else { RESOLVED };
+        assert_after(&world, 1, expected).await;
+        world.kill(1);
+        world.start(1);
+        assert_after(&world, 1, expected).await;
+        if minutes > 60 {
+            assert_after(&world, 4 * 60, RESOLVED).await;
+            assert_after(&world, 4 * 60, if holds { (2, true) } else { RESOLVED }).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn alerts_survive_a_restart_however_long_ago_their_group_was_evaluated() {
+    let mut world =
+        World::new(1, groups("{name: g, interval: 3h, rules: [{alert: A, expr: broken}]}"));
+    while world.alertmanager.history("A") != FIRING {
+        world.run(1).await;
+    }
+    world.run(90).await;
+    world.kill(1);
+    world.run(10).await;
+    world.alertmanager.received.lock().clear();
+    world.start(1);
+    world.run(2).await;
+    assert_eq!(world.alertmanager.history("A"), FIRING);
+}
+
+#[tokio::test(start_paused = true)]
 async fn alerts_survive_handovers_while_the_bucket_hangs() {
     let mut world = firing(3).await;
     hang_bucket(&world);

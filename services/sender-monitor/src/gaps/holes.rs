@@ -1,4 +1,4 @@
-//! Finds the missing scrapes in the samples of one series. All times are in milliseconds.
+//! Finds the missing scrapes in the samples of a server. All times are in milliseconds.
 
 use varve_model::{Series, TimeRange, is_stale};
 
@@ -9,6 +9,8 @@ const MIN_HOLE_PERCENT: i64 = 175;
 /// The shortest step that lacks two scrapes, in percent of the interval. A failover between HA replicas or a
 /// move to another shard can leave a shorter step without a loss.
 const MIN_CERTAIN_PERCENT: i64 = 295;
+/// The default scrape interval of Prometheus, which is assumed for a series with one sample.
+const DEFAULT_INTERVAL_MS: i64 = 60_000;
 
 /// One or more overlapping periods in which series lack scrapes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +78,38 @@ pub(super) fn find(series: &Series) -> (Vec<Hole>, Option<i64>) {
     let resume_ms =
         steps.get(steps.len().saturating_sub(2 * NEIGHBORS + 1)).map(|step| step.start - 1);
     (steps.iter().enumerate().filter_map(hole).collect(), resume_ms)
+}
+
+/// The time from the first to the last sample of a series.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Span {
+    pub(super) range: TimeRange,
+    pub(super) interval_ms: Option<i64>,
+}
+
+impl Span {
+    pub(super) fn of(series: &Series) -> Option<Self> {
+        let range = TimeRange::new(*series.floats.times.first()?, *series.floats.times.last()?);
+        Some(Self { range, interval_ms: upper_median(&steps(series)) })
+    }
+}
+
+/// Returns the periods of two or more scrapes between `spans` that no span covers.
+pub(super) fn between(mut spans: Vec<Span>) -> Vec<Hole> {
+    spans.sort_by_key(|span| span.range.start);
+    let (mut holes, mut spans) = (Vec::new(), spans.into_iter());
+    let Some(mut last) = spans.next() else { return holes };
+    for span in spans {
+        let range = TimeRange::new(last.range.end, span.range.start.max(last.range.end));
+        let interval_ms = last.interval_ms.max(span.interval_ms).unwrap_or(DEFAULT_INTERVAL_MS);
+        if length(&range) * 100 >= MIN_CERTAIN_PERCENT * interval_ms {
+            holes.push(Hole { range, missing_ms: length(&range), is_certain: true });
+        }
+        if span.range.end > last.range.end {
+            last = span;
+        }
+    }
+    holes
 }
 
 /// Adds `new` to `holes`, which are sorted and do not overlap.

@@ -66,6 +66,8 @@ pub(crate) struct GapList {
     checked_ms: i64,
     /// The start of the next search that includes each replica. It stays while a shard is down.
     resume_ms: BTreeMap<String, i64>,
+    /// The start and end of each lost period that a search has passed since the loss.
+    searched_losses: Vec<(i64, i64)>,
 }
 
 impl GapList {
@@ -102,13 +104,25 @@ impl GapList {
     }
 
     /// Returns the range of the next search, which ends where the backlog of a running replica begins.
-    pub(super) fn search_range(&mut self, replicas: &[Replica], now: i64) -> Option<TimeRange> {
+    ///
+    /// Earlier searches may have seen the samples of the `losses`, so the search returns to each loss
+    /// until [`Self::record_losses`] has recorded it.
+    pub(super) fn search_range(
+        &mut self,
+        replicas: &[Replica],
+        losses: &[TimeRange],
+        now: i64,
+    ) -> Option<TimeRange> {
+        let new = losses.iter().filter(|at| !self.searched_losses.contains(&(at.start, at.end)));
+        let lost_ms = new.map(|loss| loss.start.max(0) - CONTEXT_MS).min().unwrap_or(i64::MAX);
+        self.checked_ms = self.checked_ms.min(lost_ms.max(0));
         let running = || replicas.iter().filter(|replica| !replica.is_down);
         let end_ms = running().map(|replica| replica.sent_until_ms).min()?.min(now);
         // A new replica may be the successor of a replica that has stopped.
         let initial_ms = self.resume_ms.values().copied().max().unwrap_or(end_ms - CONTEXT_MS);
-        let resume_ms =
-            |replica: &Replica| self.resume_ms.get(&replica.name).copied().unwrap_or(initial_ms);
+        let resume_ms = |replica: &Replica| {
+            self.resume_ms.get(&replica.name).copied().unwrap_or(initial_ms).min(lost_ms)
+        };
         let start_ms = running().map(resume_ms).min()?;
         self.resume_ms = replicas.iter().map(|at| (at.name.clone(), resume_ms(at))).collect();
         Some(TimeRange::new(start_ms, end_ms))
@@ -128,6 +142,18 @@ impl GapList {
         }
         self.checked_ms = self.checked_ms.max(rest.end);
         holes.into_iter().for_each(|hole| self.insert(Gap::new(hole, State::Suspected, now)));
+    }
+
+    /// Records that a search up to `end_ms` has started before all new `losses`. A loss that has no
+    /// end is searched only once.
+    pub(super) fn record_losses(&mut self, losses: &[TimeRange], end_ms: i64) {
+        let is_searched = |loss: &&TimeRange| {
+            loss.end < end_ms
+                || loss.end == i64::MAX
+                || self.searched_losses.contains(&(loss.start, loss.end))
+        };
+        self.searched_losses =
+            losses.iter().filter(is_searched).map(|loss| (loss.start, loss.end)).collect();
     }
 
     /// Returns up to `limit` gaps in `state` that were last checked before `before_ms`, oldest check first.

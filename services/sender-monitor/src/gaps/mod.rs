@@ -11,6 +11,7 @@ mod list;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,7 +24,7 @@ use varve_model::{
 };
 use varve_wire::v1;
 
-use self::holes::Hole;
+use self::holes::{Hole, Span};
 pub(crate) use self::list::GapList;
 use self::list::{Gap, State};
 use crate::monitor::OWNERSHIP_KEY;
@@ -47,6 +48,22 @@ const CHECKS_PER_DELETION_READ: i64 = 10;
 /// Timeout for reading the deletions. Gaps must be reported even if the bucket is unavailable.
 const DELETIONS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The periods in which the cluster may have lost stored samples of a server.
+#[derive(Default)]
+struct Losses {
+    periods: Vec<TimeRange>,
+    /// The time of the server's first write request, if it is known.
+    first_write_ms: Option<i64>,
+}
+
+impl Losses {
+    /// Returns the earliest time that a search reads to find the gaps that end after `oldest_ms`.
+    fn earliest_ms(&self, oldest_ms: i64) -> i64 {
+        let starts = self.periods.iter().map(|loss| loss.start).filter(|ms| *ms > i64::MIN);
+        starts.fold(oldest_ms, i64::min).saturating_sub(CONTEXT_MS)
+    }
+}
+
 /// The result of reading the series of a server in one range.
 #[derive(Default)]
 struct Search {
@@ -54,6 +71,9 @@ struct Search {
     holes: Vec<Hole>,
     /// The start of the next search, or `None` if there is no series.
     resume_ms: Option<i64>,
+    spans: Vec<Span>,
+    /// The deleted periods of all series.
+    deleted: BTreeSet<TimeRange>,
 }
 
 impl Search {
@@ -63,11 +83,29 @@ impl Search {
         let ((found, resume_ms), recent_ms) = (holes::find(series), end_ms - CONTEXT_MS);
         let resume_ms = resume_ms.filter(|_| *newest_ms > recent_ms).unwrap_or(recent_ms);
         self.resume_ms = Some(resume_ms.min(self.resume_ms.unwrap_or(recent_ms)));
+        let deleted = deleted.iter().filter(|at| at.matches(&series.labels));
+        let deleted: Vec<_> = deleted.map(|at| at.range).collect();
         for hole in found {
-            if !deleted
-                .iter()
-                .any(|at| at.range.overlaps(&hole.range) && at.matches(&series.labels))
-            {
+            if !deleted.iter().any(|range| range.overlaps(&hole.range)) {
+                holes::insert(&mut self.holes, hole);
+            }
+        }
+        self.spans.extend(Span::of(series));
+        self.deleted.extend(deleted);
+    }
+
+    /// Adds the lost periods of `range` that no series crosses. A loss also removes stale markers and
+    /// first samples, so the targets may have changed in it, or the server may have started.
+    fn add_losses(&mut self, losses: &Losses, range: TimeRange) {
+        let mut spans = std::mem::take(&mut self.spans);
+        let is_first =
+            |ms: &i64| range.contains(*ms) && spans.iter().all(|at| at.range.start > *ms);
+        if let Some(ms) = losses.first_write_ms.filter(is_first) {
+            spans.push(Span { range: TimeRange::new(ms, ms), interval_ms: None });
+        }
+        for hole in holes::between(spans) {
+            let overlaps = |period: &TimeRange| period.overlaps(&hole.range);
+            if losses.periods.iter().any(overlaps) && !self.deleted.iter().any(overlaps) {
                 holes::insert(&mut self.holes, hole);
             }
         }
@@ -79,6 +117,7 @@ impl Search {
         stored: &StoredSeries,
         range: TimeRange,
         deleted: &[Deletion],
+        losses: &Losses,
     ) -> Result<(Self, bool), Error> {
         let is_read = |name: &&str| *name == "up" || range.end - range.start < LONG_RANGE_MS;
         let (mut search, reports) =
@@ -94,6 +133,7 @@ impl Search {
                     .read(vec![others], range, |series| search.add(series, range.end, deleted))
                     .await?;
         }
+        search.add_losses(losses, range);
         Ok((search, is_complete))
     }
 }
@@ -111,27 +151,34 @@ impl SenderMonitor {
         let window_ms = self.deps.tenant_settings.out_of_order_window_ms(&stored.tenant);
         let oldest_ms =
             now.saturating_sub(if window_ms == 0 { IMPORT_WINDOW_MS } else { window_ms });
+        let mut periods = self.deps.tenant_settings.lost_periods(&stored.tenant);
+        periods.retain(|loss| loss.end > oldest_ms);
+        let first_write_ms = replicas.iter().map(|replica| replica.first_ms).min();
+        let losses = Losses { periods, first_write_ms };
         let plan = |server: &mut ServerState| {
             server.gaps.expire(oldest_ms);
             let is_due = take_turn(&mut server.scanned_ms, interval_ms, now);
-            let range = is_due.then(|| server.gaps.search_range(replicas, now)).flatten();
+            let range =
+                is_due.then(|| server.gaps.search_range(replicas, &losses.periods, now)).flatten();
             let suspected = server.gaps.due(State::Suspected, now - interval_ms / 3, usize::MAX);
             let open = server.gaps.due(State::Open, now, if is_due { MAX_OPEN_CHECKS } else { 0 });
             (is_due, range, suspected, open)
         };
         let (is_due, range, suspected, open) = self.with_server(id, plan).unwrap_or_default();
         // A failing search must not keep the known gaps from closing, and the reverse.
-        let checked = self.check_known_gaps(id, stored, (suspected, open)).await;
+        let checked = self.check_known_gaps(id, stored, (suspected, open), &losses).await;
         if let Some(TimeRange { start, end }) =
             range.filter(|range| range.end > range.start.max(oldest_ms))
         {
-            let range = TimeRange::new(start.max(oldest_ms.saturating_sub(CONTEXT_MS)), end);
-            let (Search { mut holes, resume_ms }, _) = Search::run(stored, range, &[]).await?;
+            let range = TimeRange::new(start.max(losses.earliest_ms(oldest_ms)), end);
+            let (Search { mut holes, resume_ms, .. }, _) =
+                Search::run(stored, range, &[], &losses).await?;
             holes.retain(|hole| hole.range.end > oldest_ms);
             if let Some(resume_ms) = resume_ms {
                 let rest = TimeRange::new(resume_ms, end);
                 self.with_server(id, |server| {
                     server.gaps.record_search(replicas, rest, holes, now);
+                    server.gaps.record_losses(&losses.periods, end);
                 });
             }
         }
@@ -156,6 +203,7 @@ impl SenderMonitor {
         id: &SenderId,
         stored: &StoredSeries,
         (suspected, open): (Vec<Gap>, Vec<Gap>),
+        losses: &Losses,
     ) -> Result<(), Error> {
         let (now, interval_ms) =
             (self.deps.clock.now_ms(), CHECKS_PER_DELETION_READ * self.check_interval_ms());
@@ -173,7 +221,7 @@ impl SenderMonitor {
         for gap in suspected.into_iter().chain(open) {
             let range =
                 TimeRange::new(gap.range().start - CONTEXT_MS, gap.range().end + CONTEXT_MS);
-            let (search, is_complete) = Search::run(stored, range, &deleted).await?;
+            let (search, is_complete) = Search::run(stored, range, &deleted, losses).await?;
             let (holes, now) = (is_complete.then_some(search.holes), self.deps.clock.now_ms());
             self.with_server(id, |server| server.gaps.record_check(gap, holes, now));
         }

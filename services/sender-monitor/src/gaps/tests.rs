@@ -10,6 +10,7 @@ const MINUTE: i64 = 60_000;
 const END_MS: i64 = 300 * MINUTE;
 
 /// A sender with several queues, each of which loses some periods.
+#[derive(Default)]
 struct Scenario {
     /// All delivered samples of each series, with the lag of its queue.
     series: Vec<(Series, i64)>,
@@ -17,6 +18,8 @@ struct Scenario {
     lost: Vec<i64>,
     /// The periods in which a scrape was lost.
     losses: Vec<TimeRange>,
+    /// The losses of stored samples that the cluster has recorded.
+    recorded: Losses,
 }
 
 impl Scenario {
@@ -65,7 +68,8 @@ impl Scenario {
             }
             series.push((one, lags[queue]));
         }
-        Self { series, lost, losses: losses.into_iter().map(|(period, _)| period).collect() }
+        let losses = losses.into_iter().map(|(period, _)| period).collect();
+        Self { series, lost, losses, ..Self::default() }
     }
 
     /// Searches the samples in `range` that have arrived at `now`.
@@ -78,6 +82,7 @@ impl Scenario {
                 .filter_times(|time| range.contains(time) && time <= now - lag_ms);
             search.add(&Series { floats, ..Series::default() }, range.end, &[]);
         }
+        search.add_losses(&self.recorded, range);
         search
     }
 
@@ -92,11 +97,13 @@ impl Scenario {
             is_down: false,
             is_replaced: false,
             is_continuous: true,
+            first_ms: 0,
             sent_until_ms,
         }];
-        let range = list.search_range(&replicas, now).unwrap();
-        if let Search { holes, resume_ms: Some(resume_ms) } = self.search(range, now) {
+        let range = list.search_range(&replicas, &self.recorded.periods, now).unwrap();
+        if let Search { holes, resume_ms: Some(resume_ms), .. } = self.search(range, now) {
             list.record_search(&replicas, TimeRange::new(resume_ms, range.end), holes, now);
+            list.record_losses(&self.recorded.periods, range.end);
         }
         for gap in [State::Suspected, State::Open]
             .into_iter()
@@ -145,7 +152,7 @@ fn gap_is_reported_once_its_backlog_stops_and_until_it_is_filled_dismissed_or_ol
         (0..60)
             .filter(|at| !(first..30).contains(at))
             .for_each(|at| series.floats.push(at * MINUTE, 1.0, 0));
-        Scenario { series: vec![(series, 0)], lost: Vec::new(), losses: Vec::new() }
+        Scenario { series: vec![(series, 0)], ..Scenario::default() }
     };
     let (mut list, mut now) = (GapList::default(), 35 * MINUTE);
     with_hole(20).check(&mut list, 15 * MINUTE);
@@ -166,4 +173,50 @@ fn gap_is_reported_once_its_backlog_stops_and_until_it_is_filled_dismissed_or_ol
     assert_eq!(extended.reported().count(), 1);
     old.expire(30 * MINUTE);
     assert_eq!([filled, dismissed, old].map(|list| list.repairable().gaps.len()), [0; 3]);
+}
+
+#[test]
+fn period_that_a_restore_has_lost_is_a_gap_until_it_is_repaired() {
+    for seed in 0..40 {
+        let random = &mut StdRng::seed_from_u64(seed);
+        let mut minute = |range| random.random_range::<i64, _>(range) * MINUTE;
+        // The stored samples end before the last search, and the sender returns after the restore.
+        let (end_ms, searched_ms) = (minute(30..90), minute(100..130));
+        let (restored_ms, returned_ms) = (minute(130..160), minute(160..220));
+        let recorded_start = [end_ms, end_ms - minute(0..25), i64::MIN][seed as usize % 3];
+        // The target stays, is replaced in the lost period, or belongs to a sender that starts in it.
+        let change_ms = end_ms + minute(1..8);
+        let (lives, gap_start) = match random.random_range(0..3) {
+            0 => (vec![(0, END_MS)], end_ms),
+            1 => (vec![(0, change_ms), (change_ms, END_MS)], end_ms),
+            _ => (vec![(change_ms, END_MS)], change_ms),
+        };
+        let scenario = |lost: std::ops::Range<i64>, periods: Vec<TimeRange>| {
+            let series = lives.iter().map(|(first, last)| {
+                let (mut series, times) = (Series::default(), (*first..*last).step_by(30_000));
+                times.filter(|ms| !lost.contains(ms)).for_each(|ms| series.floats.push(ms, 1.0, 0));
+                (series, 0)
+            });
+            let recorded = Losses { periods, first_write_ms: Some(lives[0].0) };
+            Scenario { series: series.collect(), recorded, ..Scenario::default() }
+        };
+        let run = |scenario: Scenario, list: &mut GapList, times: std::ops::Range<i64>| {
+            for now in times.step_by(MINUTE as usize) {
+                scenario.check(list, now);
+                *list = serde_json::from_str(&serde_json::to_string(&list).unwrap()).unwrap();
+            }
+            Vec::from_iter(list.reported().map(|gap| (gap.start_ms, gap.end_ms)))
+        };
+        let (list, losses) =
+            (&mut GapList::default(), vec![TimeRange::new(recorded_start, restored_ms)]);
+        assert_eq!(run(scenario(0..0, Vec::new()), list, 100 * MINUTE..searched_ms), []);
+        let (restored, repaired_ms) =
+            (scenario(end_ms + 1..returned_ms, losses.clone()), returned_ms + 5 * MINUTE);
+        let gaps = run(restored, list, restored_ms..repaired_ms);
+        assert_eq!(gaps, [(gap_start, returned_ms)], "seed {seed}");
+        let gaps = run(scenario(0..0, losses.clone()), list, repaired_ms..END_MS);
+        assert_eq!(gaps, [], "seed {seed}");
+        let next = list.search_range(&[], &losses, END_MS);
+        assert!(next.is_none() && list.repairable().checked_ms > repaired_ms, "seed {seed}");
+    }
 }

@@ -14,6 +14,8 @@ pub(crate) struct Replica {
     pub(crate) is_replaced: bool,
     /// Whether the sender is known to be more than a job that runs occasionally.
     pub(crate) is_continuous: bool,
+    /// The time of the first write request, or 0 if it is unknown.
+    pub(crate) first_ms: i64,
     /// The timestamp up to which this sender has sent most of its series.
     pub(crate) sent_until_ms: i64,
 }
@@ -31,6 +33,7 @@ impl SenderTable {
                 is_continuous: !id.prometheus.is_empty()
                     || sender.origin == Some(LabelOrigin::Scraper)
                     || sender.is_long_lived(),
+                first_ms: sender.first_ms,
                 sent_until_ms: sender.delivery.own_missing_ms.min(sender.newest_ms),
             }));
         }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! stage 0  HTTP and gRPC stop accepting requests; in-flight requests finish
-//! stage 1  ingesters seal (and ship, if configured); the compactor stops
+//! stage 1  ingesters ship the samples that have no other replica; the compactor stops
 //! stage 2  the file cache is flushed to disk; cluster reporting stops
 //! ```
 
@@ -16,7 +16,9 @@ mod cluster;
 mod delete;
 mod diagnostics;
 mod dropped_series;
+mod final_ship;
 mod ingesters;
+mod kept_limits;
 mod limits;
 mod listen;
 mod losses;

@@ -26,10 +26,11 @@ use varve_service::{Querier, ServiceSlot, TenantRegistry, Tenants};
 use varve_telemetry::ExportStatus;
 
 use super::admin::ProcessAdmin;
+use super::kept_limits::LimitsInEffect;
 use super::roles::{self, ServiceSlots};
 use super::{
-    STAGE_CACHES, STAGE_LISTENERS, SharedDeps, cluster, diagnostics, log_warning, suitability,
-    tenants, warm_up,
+    STAGE_CACHES, STAGE_LISTENERS, SharedDeps, cluster, diagnostics, final_ship, log_warning,
+    suitability, tenants, warm_up,
 };
 use crate::cli::Failure;
 
@@ -69,6 +70,7 @@ pub struct Node {
     pub(super) admin: Arc<ProcessAdmin>,
     pub(super) tenants: Arc<TenantRegistry>,
     pub(super) tenants_slot: ServiceSlot<dyn Tenants>,
+    limits: Arc<LimitsInEffect>,
 }
 
 impl Node {
@@ -83,6 +85,8 @@ impl Node {
         deps.authenticator.iter().try_for_each(|users| users.export_metrics(&deps.registry))?;
         let slots = ServiceSlots::new(&config);
         let tenants = tenants::registry(&config, overrides.clone(), deps.authenticator.clone());
+        let limits = LimitsInEffect::follow(overrides);
+        let overrides = limits.subscribe();
         let admin = Arc::new(ProcessAdmin {
             config,
             listen: deps.http_address,
@@ -107,7 +111,7 @@ impl Node {
             shutdown: Shutdown::new(),
         });
 
-        Ok(Self { deps, slots, admin, tenants, tenants_slot: ServiceSlot::default() })
+        Ok(Self { deps, slots, admin, tenants, tenants_slot: ServiceSlot::default(), limits })
     }
 
     /// Creates the directories of the node. Call this before opening a bucket in the data directory.
@@ -230,7 +234,7 @@ impl JoinedNode {
     /// Fails if a role cannot start.
     pub async fn start(self) -> Result<RunningNode, Failure> {
         let Self { open: OpenNode { node, bucket, catalog, cluster, routes }, topology } = self;
-        let Node { deps, slots, admin, tenants, tenants_slot } = node;
+        let Node { deps, slots, admin, tenants, tenants_slot, limits } = node;
         let _ = admin.topology.set(topology.clone());
         cluster::export_metrics(&deps.registry, cluster.clone(), topology.clone())?;
         let shared = SharedDeps {
@@ -251,7 +255,7 @@ impl JoinedNode {
             alert_observer: deps.alert_observer,
             rule_querier: deps.rule_querier,
         };
-        let tenant_manager = tenants::manager(&shared, Arc::clone(&admin))?;
+        let tenant_manager = tenants::manager(&shared, Arc::clone(&admin), limits)?;
         let _ = admin.tenant_manager.set(Arc::downgrade(&tenant_manager));
         // Deleted tenants must be known before the roles accept requests.
         let is_loaded = tenant_manager.load().await;
@@ -300,7 +304,8 @@ impl RunningNode {
     /// Shuts the node down in stages.
     ///
     /// # Errors
-    /// Fails if the shutdown times out, or if a fatal error has caused it.
+    /// Fails if the shutdown times out, if a fatal error has caused it, or if samples
+    /// that have no other replica could not be shipped.
     pub async fn stop(self) -> Result<(), Failure> {
         let Self { shared, admin, ingester, .. } = self;
         let timeout = shared.config.server.shutdown_timeout.0;
@@ -309,6 +314,8 @@ impl RunningNode {
             shared.cluster.fail(cause).await;
         }
         if let Some(ingester) = &ingester {
+            let is_clean = shared.shutdown.failure().is_none();
+            ingester.plan_final_shipment(final_ship::plan(&shared.config, is_clean));
             // Transfer leadership while other nodes can still reach this one.
             ingester.abdicate().await;
         }
@@ -322,6 +329,9 @@ impl RunningNode {
         }
         if let Some(cause) = shared.shutdown.failure() {
             return Err(cause.into());
+        }
+        if let Some(cause) = ingester.as_ref().and_then(Ingester::final_shipment_failure) {
+            return Err(final_ship::error(&shared.config, cause).into());
         }
         if ingester.is_some_and(|ingester| ingester.has_stopped_empty()) {
             shared.cluster.stopped_empty().await;

@@ -9,10 +9,10 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 use tonic::{Request, Response, Status};
 use varve_bucket::Catalog;
-use varve_cluster::{RoleMembers, RoleMembersFn};
+use varve_cluster::{RoleMembers, RoleMembersFn, Topology};
 use varve_config::Role;
 use varve_distributor::Overrides;
-use varve_model::{Deletion, Error, ErrorKind, Labels, TenantId};
+use varve_model::{Deletion, Error, ErrorKind, Labels, TenantId, TimeRange};
 use varve_pushgateway::Pushgateway;
 use varve_ruler::{BuiltinGroup, RuleLimits, RuleLimitsFn, Ruler, SourceGrantsFn};
 use varve_ruler_state::StateStore;
@@ -81,7 +81,11 @@ impl RulerServices {
             series_growth_threshold: config.series_growth_threshold,
             resend_delay: config.resend_delay,
         };
-        let tenant_settings = SenderTenants(shared.overrides.clone(), Arc::clone(&shared.catalog));
+        let tenant_settings = SenderTenants(
+            shared.overrides.clone(),
+            Arc::clone(&shared.catalog),
+            shared.topology.clone(),
+        );
         let deps = varve_sender_monitor::Deps {
             tenant_settings: Box::new(tenant_settings),
             querier: varve_service::builtin_querier(&querier),
@@ -165,8 +169,8 @@ impl BuiltinGroup for SenderAlerts {
     }
 }
 
-/// Provides the limits and deletions of tenants to the sender monitor.
-struct SenderTenants(watch::Receiver<Arc<Overrides>>, Arc<Catalog>);
+/// Provides the limits, deletions and losses of tenants to the sender monitor.
+struct SenderTenants(watch::Receiver<Arc<Overrides>>, Arc<Catalog>, watch::Receiver<Arc<Topology>>);
 
 #[async_trait]
 impl TenantSettings for SenderTenants {
@@ -180,6 +184,12 @@ impl TenantSettings for SenderTenants {
 
     fn relabel(&self, tenant: &TenantId, labels: &Labels) -> Option<Labels> {
         self.0.borrow().tenant(tenant).relabel(labels)
+    }
+
+    fn lost_periods(&self, tenant: &TenantId) -> Vec<TimeRange> {
+        let topology = Arc::clone(&self.2.borrow());
+        let losses = topology.losses(tenant.as_str());
+        losses.into_iter().map(|loss| TimeRange::new(loss.from_ms, loss.to_ms)).collect()
     }
 
     async fn past_deletions(&self, tenant: &TenantId) -> Result<Vec<Deletion>, Error> {

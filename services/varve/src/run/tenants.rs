@@ -13,7 +13,7 @@ use varve_distributor::Overrides;
 use varve_ingester::Ingester;
 use varve_model::{Error, TenantId};
 use varve_service::{KnownTenants, TenantRegistry, UsageMeter};
-use varve_tenants::{Deps, Roles, StoredSize, TenantManager};
+use varve_tenants::{Deps, KeptLimits, Roles, StoredSize, TenantManager};
 use varve_wire::v1;
 
 use super::admin::ProcessAdmin;
@@ -47,10 +47,12 @@ pub(super) fn registry(
 pub(super) fn manager(
     shared: &SharedDeps,
     admin: Arc<ProcessAdmin>,
+    kept_limits: Arc<dyn KeptLimits>,
 ) -> Result<Arc<TenantManager>, Failure> {
     let deps = Deps {
         tenants: Arc::clone(&shared.tenants),
         roles: admin,
+        kept_limits,
         catalog: Arc::clone(&shared.catalog),
         cluster: shared.cluster.clone(),
         ingesters: members(shared, Role::Ingester),
