@@ -51,8 +51,9 @@ async fn exercise_partition(partition: &Partition) {
         let _ = series.map(|series| series.decode(TimeRange::ALL).is_ok());
     }
     let memory = varve_runtime::memory::MemoryPool::new(u64::MAX).lease();
-    let _ = partition.exemplars(&tenant(), &[Vec::new()], TimeRange::ALL, &memory);
-    partition.label_names(&tenant(), &[], TimeRange::ALL, &mut PageBuilder::default());
+    let (mut page, interrupt) = (PageBuilder::default(), varve_runtime::Interrupt::default());
+    let _ = partition.exemplars(&tenant(), &[Vec::new()], TimeRange::ALL, &memory, &interrupt);
+    let _ = partition.label_names(&tenant(), &[], TimeRange::ALL, &mut page, &interrupt);
     partition.metadata(&tenant(), None, 0);
     for cut in partition.unfinished_cuts() {
         for tenant in partition.cut_tenants(&cut) {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use varve_tests::client::{Client, V1};
 use varve_tests::http::Response;
 use varve_tests::process::{process_cpu_time, require_peak_memory, wait_for};
+use varve_tests::remote_write;
 use varve_tests::report::report;
 use varve_tests::traffic::T0;
 use varve_tests::varve::Varve;
@@ -151,6 +152,69 @@ const IDLE_PERIOD: Duration = Duration::from_millis(400);
 /// Time after which the client disconnects or the query times out.
 const CANCEL_AFTER: Duration = Duration::from_millis(700);
 
+fn wait_until_idle(pid: u32, case: &str) {
+    // A worker thread that is still running would use the whole period.
+    wait_for(&format!("{case}: the process is idle"), STOP_TIMEOUT, || {
+        let before = process_cpu_time(pid);
+        std::thread::sleep(IDLE_PERIOD);
+        (process_cpu_time(pid) - before < IDLE_PERIOD / 4).then_some(())
+    });
+}
+
+/// Each request would need minutes, both in the head and in a block.
+#[test]
+fn slow_matcher_blocks_no_write_and_stops_at_its_timeout() {
+    let _guard = exclusive_machine();
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = "querier: {timeout: 100ms}\n";
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
+    let (pid, client) = (varve.process().pid(), Client::new("a", STOP_TIMEOUT));
+    let write = |name: &str, value: &str| {
+        let series = remote_write::series(&[("__name__", name), ("a", value)], &[(T0, 1.0)]);
+        let response = client.write(&varve.write_url(), V1, remote_write::body(vec![series]));
+        assert_eq!(response.status / 100, 2, "{}", response.body);
+    };
+    // Nearly every byte of this value leads to a new state of a lazy DFA.
+    let numbers = (0..16_000_u64).map(|i| i.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    write("m", &numbers.map(|number| format!("{number:b}")).collect::<String>());
+    varve.ship();
+
+    let pattern = ".*1.{1000}.{1000}x";
+    let selector = format!("m{{a=~'{pattern}'}}");
+    let replace = format!("label_replace(m, 'b', '$1', 'a', '({pattern})')");
+    let (start, end) = ((T0 / 1000 - 60).to_string(), (T0 / 1000 + 60).to_string());
+    for (route, parameter, text) in [
+        ("query", "query", &selector),
+        ("query", "query", &replace),
+        ("query_exemplars", "query", &selector),
+        ("series", "match[]", &selector),
+        ("labels", "match[]", &selector),
+        ("label/a/values", "match[]", &selector),
+        ("cardinality/label_names", "selector", &selector),
+        ("cardinality/label_values", "selector", &selector),
+    ] {
+        let params = [
+            (parameter, text.as_str()),
+            ("time", &end),
+            ("start", &start),
+            ("end", &end),
+            ("label_names[]", "a"),
+        ];
+        let url = varve.url(&format!("/api/v1/{route}"));
+        std::thread::scope(|scope| {
+            let request = scope.spawn(|| client.get(&url, &params));
+            while !request.is_finished() {
+                write("probe", route);
+                assert_eq!(client.get(&varve.url("/-/healthy"), &[]).status, 200);
+                std::thread::sleep(Duration::from_millis(20));
+            }
+            let response = request.join().expect("join the client");
+            assert!(response.body.contains("timed out"), "{route}: {}", response.body);
+        });
+    }
+    wait_until_idle(pid, "slow matchers");
+}
+
 #[test]
 fn canceled_query_stops_and_releases_memory() {
     let _guard = exclusive_machine();
@@ -172,12 +236,7 @@ fn canceled_query_stops_and_releases_memory() {
             (metric(varve, "varve_query_memory_bytes") == 0.0).then_some(())
         });
         wait_for_queries(0.0, STOP_TIMEOUT);
-        // A worker thread that is still running would use the whole period.
-        wait_for(&format!("{case}: the process is idle"), STOP_TIMEOUT, || {
-            let before = process_cpu_time(pid);
-            std::thread::sleep(IDLE_PERIOD);
-            (process_cpu_time(pid) - before < IDLE_PERIOD / 4).then_some(())
-        });
+        wait_until_idle(pid, case);
     };
     let check = |tenant: &str, query: &str| {
         std::thread::scope(|scope| {

@@ -227,13 +227,12 @@ impl BlockEntry {
 
     /// Returns whether any metric name in the block may satisfy the matchers on `__name__`.
     pub fn matches_names(&self, matchers: &[Matcher]) -> bool {
-        matchers.iter().filter(|m| m.name() == METRIC_NAME).all(|m| {
+        let matchers = matchers.iter().take(varve_model::MAX_PRUNING_MATCHERS);
+        matchers.filter(|m| m.name() == METRIC_NAME).all(|m| {
             if self.min_name == self.max_name {
-                return m.matches(&self.min_name);
+                return m.may_match(&self.min_name);
             }
-            m.set_matches().is_none_or(|names| {
-                names.iter().any(|n| self.min_name <= *n && *n <= self.max_name)
-            })
+            m.may_match_between(Some(self.min_name.as_bytes()), Some(self.max_name.as_bytes()))
         })
     }
 

@@ -8,6 +8,7 @@ use varve_model::{Error, Exemplar, LabelSet, Labels, Matcher, Metadata, TimeRang
 use varve_promql::source::{MemoryBudget, Reservation};
 
 use varve_promql::source::{SourceLabel, SourceSelector};
+use varve_runtime::TimeSlice;
 
 /// The parameters of a series or label list request.
 #[derive(Clone, Debug, Default)]
@@ -101,12 +102,14 @@ impl ListUnion {
             let list = source.series(source_query(&query, &rewritten), Arc::clone(&budget));
             async move {
                 let ListResult { items, charges } = list.await?;
-                let labeled = items.iter().map(|own| (label.add(own), own));
-                let matching = labeled.filter(|(all, own)| is_match(&rewritten, all, own));
-                Ok::<_, Error>(ListResult {
-                    items: matching.map(|(all, _)| all).collect(),
-                    charges,
-                })
+                let (mut matching, mut slice) = (Vec::new(), TimeSlice::default());
+                for own in &items {
+                    let labels = label.add(own);
+                    if is_match(&rewritten, &labels, own, &mut slice).await {
+                        matching.push(labels);
+                    }
+                }
+                Ok::<_, Error>(ListResult { items: matching, charges })
             }
         });
         let (mut all, mut charges) = (LabelSet::default(), Vec::new());
@@ -200,12 +203,14 @@ impl ListSource for ListUnion {
                 let exemplars = source.exemplars(matchers(&rewritten), range);
                 let label = label.clone();
                 async move {
-                    let all = exemplars.await?.into_iter();
-                    let all = all.map(|(own, exemplars)| (label.add(&own), own, exemplars));
-                    let all = all.filter(|(labels, own, _)| is_match(&rewritten, labels, own));
-                    Ok::<_, Error>(
-                        all.map(|(labels, _, exemplars)| (labels, exemplars)).collect::<Vec<_>>(),
-                    )
+                    let (mut matching, mut slice) = (Vec::new(), TimeSlice::default());
+                    for (own, exemplars) in exemplars.await? {
+                        let labels = label.add(&own);
+                        if is_match(&rewritten, &labels, &own, &mut slice).await {
+                            matching.push((labels, exemplars));
+                        }
+                    }
+                    Ok::<_, Error>(matching)
                 }
             })
             .collect();
@@ -257,11 +262,23 @@ pub(crate) fn merge_metadata(lists: Vec<FamilyMetadata>) -> FamilyMetadata {
 }
 
 /// Returns whether a series returned by a source also passes the deferred matchers.
-fn is_match(rewritten: &[SourceSelector], labels: &Labels, own: &Labels) -> bool {
-    let matches = |one: &SourceSelector| {
-        one.matches_deferred(labels) && one.matchers.iter().all(|m| m.matches(own.get(m.name())))
-    };
-    !has_deferred(rewritten) || rewritten.iter().any(matches)
+async fn is_match(
+    rewritten: &[SourceSelector],
+    labels: &Labels,
+    own: &Labels,
+    slice: &mut TimeSlice,
+) -> bool {
+    if !has_deferred(rewritten) {
+        return true;
+    }
+    for one in rewritten {
+        if slice.run(Matcher::all_in_steps(one.deferred(), |name| labels.get(name))).await
+            && slice.run(Matcher::all_in_steps(&one.matchers, |name| own.get(name))).await
+        {
+            return true;
+        }
+    }
+    false
 }
 
 fn has_deferred(rewritten: &[SourceSelector]) -> bool {

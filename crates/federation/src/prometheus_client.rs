@@ -114,7 +114,12 @@ impl ClusterClient for PrometheusClient {
     ) -> Result<ReadResult, Failure> {
         let widened = self.external_labels(origin).await?.widen(matchers);
         let mut result = self.http.read_chunks(origin, &widened, (range, None), accounting).await?;
-        result.series.retain(|one| matchers.iter().all(|m| m.matches(one.labels.get(m.name()))));
+        let mut slice = varve_runtime::TimeSlice::default();
+        for one in std::mem::take(&mut result.series) {
+            if slice.run(Matcher::all_in_steps(matchers, |name| one.labels.get(name))).await {
+                result.series.push(one);
+            }
+        }
         // A series that stores an external label equals the same series without that label. Sorting
         // makes the two adjacent, so that they are merged.
         result.series.sort_by(|a, b| a.labels.cmp(&b.labels));

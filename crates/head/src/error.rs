@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use varve_block::BlockError;
 use varve_model::format::UnsupportedFormat;
 use varve_model::{ErrorKind, Labels, TenantId};
+use varve_runtime::Interrupted;
 use varve_runtime::memory::PoolExhausted;
 use varve_wal::LogError;
 
@@ -103,6 +104,9 @@ pub enum HeadError {
     /// The exemplars that a read selects exceed its memory.
     #[error("the request selects too many exemplars: {0}; select fewer series or a shorter range")]
     TooManyExemplars(PoolExhausted),
+    /// The request of a read has ended.
+    #[error(transparent)]
+    Interrupted(#[from] Interrupted),
     /// New series need memory that in-flight appends or moved partitions still hold. The sender must
     /// retry.
     #[error(
@@ -143,6 +147,7 @@ impl HeadError {
             Self::Samples { source, .. } => source.kind(),
             Self::TooManyExemplars(cause) if cause.scope == "request" => ErrorKind::Execution,
             Self::TooManyExemplars(_) | Self::HandoverPending => ErrorKind::Unavailable,
+            Self::Interrupted(_) => ErrorKind::Canceled,
             Self::NoCut { .. } => ErrorKind::NotFound,
             Self::NotShipped { .. } => ErrorKind::Invalid,
             Self::HaOriginalLost

@@ -1,6 +1,7 @@
 //! Deletion requests, which hide matching samples from all reads.
 
-use crate::{Labels, Matcher, TimeRange};
+use crate::matcher::MAX_STEP_COST;
+use crate::{Labels, MAX_PRUNING_MATCHERS, Matcher, TimeRange};
 
 /// A request to delete samples. It applies only to samples that existed at the time of the request.
 /// Samples written later are kept.
@@ -25,11 +26,17 @@ impl Deletion {
     /// Returns whether the deletion may apply to a series that matches all `matchers`.
     ///
     /// The check is conservative. It returns `false` only if a matcher with a known set of values
-    /// proves that the selectors are disjoint.
+    /// quickly proves that the selectors are disjoint.
     pub fn may_match(&self, matchers: &[Matcher]) -> bool {
+        let matchers = &matchers[..matchers.len().min(MAX_PRUNING_MATCHERS)];
         let excludes = |a: &Matcher, b: &Matcher| {
+            let mut cost: usize = 0;
+            let mut may_match = |value: &String| {
+                cost = cost.saturating_add(b.cost(value));
+                cost > MAX_STEP_COST || b.matches(value)
+            };
             let values = a.set_matches().filter(|_| a.name() == b.name());
-            values.is_some_and(|values| !values.iter().any(|value| b.matches(value)))
+            values.is_some_and(|values| !values.iter().any(&mut may_match))
         };
         let is_disjoint = |a: &Matcher| matchers.iter().any(|b| excludes(a, b) || excludes(b, a));
         self.selectors.iter().any(|selector| !selector.iter().any(is_disjoint))

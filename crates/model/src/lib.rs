@@ -8,6 +8,7 @@ mod access;
 mod column;
 pub mod date;
 mod deletion;
+mod deletion_index;
 mod error;
 mod exemplar;
 mod extremes;
@@ -36,6 +37,7 @@ pub mod varint;
 pub use access::AccessMatchers;
 pub use column::Column;
 pub use deletion::Deletion;
+pub use deletion_index::DeletionIndex;
 pub use error::{Error, ErrorKind, with_causes};
 pub use exemplar::Exemplar;
 pub use extremes::{nan_max, nan_min};
@@ -53,8 +55,8 @@ pub use labels::{
 };
 pub use lists::{ListInterner, Lists};
 pub use matcher::{
-    MatchOp, Matcher, MatcherError, compile_regex, compile_regex_within, compile_search, expand,
-    literal_pattern, max_expanded_len,
+    MAX_PRUNING_MATCHERS, MatchOp, Matcher, MatcherError, Replacer, compile_regex,
+    compile_regex_within, compile_search, expand, literal_pattern, max_expanded_len,
 };
 pub use metadata::{MAX_METADATA, Metadata, MetricType};
 pub use omission::{LostPeriod, Omission, Omissions, Severity};

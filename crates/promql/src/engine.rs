@@ -214,6 +214,8 @@ pub struct Cancel(Arc<CancelState>);
 struct CancelState {
     reason: AtomicU8,
     waker: AtomicWaker,
+    /// Stops the blocking reads that run on the query's thread.
+    interrupt: varve_runtime::Interrupt,
 }
 
 const CANCELED: u8 = 1;
@@ -232,6 +234,7 @@ impl Cancel {
 
     fn trigger(&self, reason: u8) {
         self.0.reason.store(reason, Ordering::Release);
+        self.0.interrupt.trigger();
         self.0.waker.wake();
     }
 
@@ -249,7 +252,13 @@ impl Cancel {
     /// # Errors
     /// Returns the error of `work`, or a `Canceled` or `Timeout` error.
     pub async fn guard<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let mut work = pin!(work);
+        let work = poll_fn(|context| self.0.interrupt.scope(|| work.as_mut().poll(context)));
         match future::select(pin!(work), pin!(self.canceled())).await {
+            // An interrupted read does not know whether the query has timed out.
+            Either::Left((Err(error), _)) if error.kind == ErrorKind::Canceled => {
+                self.check().and(Err(error))
+            }
             Either::Left((output, _)) => output,
             Either::Right((error, _)) => Err(error),
         }

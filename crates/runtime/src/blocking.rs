@@ -11,9 +11,11 @@ use crate::cpu::CpuShare;
 use crate::trace::Span;
 
 /// Permits for [`run_cpu_intensive`], one per CPU core.
-static CORES: LazyLock<Arc<FairSemaphore>> = LazyLock::new(|| {
-    FairSemaphore::new(std::thread::available_parallelism().map_or(1, usize::from), usize::MAX)
-});
+static CORES: LazyLock<Arc<FairSemaphore>> =
+    LazyLock::new(|| FairSemaphore::new(cores(), usize::MAX));
+/// Permits for [`run_parser`], one per CPU core.
+static PARSERS: LazyLock<Arc<FairSemaphore>> =
+    LazyLock::new(|| FairSemaphore::new(cores(), usize::MAX));
 
 /// The function that [`set_idle_hook`] has set.
 static IDLE_HOOK: OnceLock<fn()> = OnceLock::new();
@@ -21,6 +23,10 @@ static IDLE_HOOK: OnceLock<fn()> = OnceLock::new();
 thread_local! {
     /// Whether this thread is running a future spawned by [`spawn_on_own_thread`].
     static HAS_OWN_THREAD: Cell<bool> = const { Cell::new(false) };
+}
+
+pub(crate) fn cores() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
 }
 
 /// Sets a function that a thread calls after its blocking work, and before it waits for a
@@ -65,9 +71,23 @@ pub fn spawn_blocking<T: Send + 'static>(
 /// [`spawn_blocking`], this lets `work` borrow from the caller, but it blocks the caller's task. A
 /// runtime with a single thread runs `work` directly.
 pub async fn run_cpu_intensive<T>(tenant: &str, work: impl FnOnce() -> T) -> T {
+    run_with_permit(&CORES, tenant, work).await
+}
+
+/// Runs a parser or compiler of queries like [`run_cpu_intensive`], but in a separate queue. Writes
+/// therefore never wait for a large query.
+pub async fn run_parser<T>(tenant: &str, work: impl FnOnce() -> T) -> T {
+    run_with_permit(&PARSERS, tenant, work).await
+}
+
+async fn run_with_permit<T>(
+    permits: &Arc<FairSemaphore>,
+    tenant: &str,
+    work: impl FnOnce() -> T,
+) -> T {
     let share = CpuShare::of(tenant);
     share.turn().await;
-    let _permit = if needs_handover() { Some(CORES.acquire(tenant).await) } else { None };
+    let _permit = if needs_handover() { Some(permits.acquire(tenant).await) } else { None };
     block_in_place(|| share.run(work))
 }
 
@@ -78,8 +98,9 @@ pub fn block_in_place<T>(work: impl FnOnce() -> T) -> T {
 }
 
 /// Returns whether another thread must and can take over the tasks of this thread before it blocks.
-fn needs_handover() -> bool {
-    !may_block() && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
+pub(crate) fn needs_handover() -> bool {
+    let is_shared = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
+    !may_block() && Handle::try_current().is_ok_and(is_shared)
 }
 
 /// Runs a future on a dedicated thread. [`may_block`] returns `true` inside that future.

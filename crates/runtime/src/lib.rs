@@ -16,6 +16,7 @@ mod connections;
 mod failpoint;
 mod fair_semaphore;
 mod files;
+mod interrupt;
 mod opaque;
 mod password;
 mod random;
@@ -24,11 +25,12 @@ mod shutdown;
 mod simulation;
 mod task;
 mod telemetry;
+mod time_slice;
 mod watchdog;
 
 pub use backoff::Backoff;
 pub use blocking::{
-    block_in_place, may_block, run_cpu_intensive, set_idle_hook, spawn_blocking,
+    block_in_place, may_block, run_cpu_intensive, run_parser, set_idle_hook, spawn_blocking,
     spawn_on_own_thread,
 };
 pub use clock::{Clock, ManualClock, SystemClock};
@@ -36,6 +38,7 @@ pub use connections::{ConnectionLimits, Connections};
 pub use failpoint::{configure_failpoints_from_env, fail};
 pub use fair_semaphore::{FairPermit, FairSemaphore, TooManyOutstanding};
 pub use files::{Files, watch_files};
+pub use interrupt::{Interrupt, Interrupted};
 pub use opaque::Opaque;
 pub use password::hide_password;
 pub use random::{random_bytes, random_fraction};
@@ -44,4 +47,5 @@ pub use shutdown::{Shutdown, ShutdownToken};
 pub use simulation::SimScheduler;
 pub use task::spawn;
 pub use telemetry::{LogFormat, RateLimitedLog, init_tracing, parse_log_filter};
+pub use time_slice::TimeSlice;
 pub use watchdog::{TaskFailure, TaskStatus, Watchdog, background_tasks};

@@ -4,7 +4,7 @@ use varve_model::{Error, ErrorKind, RequestMemory};
 use varve_runtime::config::ByteSize;
 use varve_runtime::cpu::CpuShare;
 use varve_runtime::memory::{Lease, MemoryPool, MemoryUse};
-use varve_runtime::run_cpu_intensive;
+use varve_runtime::{run_cpu_intensive, run_parser};
 
 /// Bytes of each request that are not reserved from the pool. Ordinary queries need less, so a full
 /// pool does not affect them.
@@ -111,7 +111,7 @@ pub async fn parse_request<T>(
     if let Some(parsed) = memory.run_if_small(&parse) {
         return memory.check().map(|()| parsed);
     }
-    let parsed = run_cpu_intensive(tenant, || parse(memory)).await;
+    let parsed = run_parser(tenant, || parse(memory)).await;
     memory.shrink_to_fit();
     memory.check().map(|()| parsed)
 }

@@ -180,16 +180,6 @@ pub fn deletion(d: &Deletion) -> v1::Deletion {
     v1::Deletion { version: d.version, selectors, start: d.range.start, end: d.range.end }
 }
 
-/// Converts a message to a deletion and compiles its selectors.
-///
-/// # Errors
-/// Fails if [`read_matcher`] fails for any matcher.
-pub fn read_deletion(d: &v1::Deletion) -> Result<Deletion, ConvertError> {
-    let selectors = d.selectors.iter().map(|set| read_matchers(&set.matchers));
-    let selectors = selectors.collect::<Result<_, _>>()?;
-    Ok(Deletion { version: d.version, selectors, range: TimeRange::new(d.start, d.end) })
-}
-
 /// Returns the canonical encoding of a label set.
 pub fn labels(l: &Labels) -> Bytes {
     Bytes::copy_from_slice(l.as_bytes())
@@ -237,14 +227,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn matchers_and_deletions_round_trip() {
+    fn matchers_round_trip() {
         let ops = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
         let all: Vec<Matcher> =
             ops.into_iter().map(|op| Matcher::new(op, "job", "a|b.*").unwrap()).collect();
-        assert_eq!(read_matchers(&matchers(&all)), Ok(all.clone()));
-        let selectors = vec![all, Vec::new()];
-        let original = Deletion { version: 3, selectors, range: TimeRange::new(-5, 7) };
-        assert_eq!(read_deletion(&deletion(&original)), Ok(original));
+        assert_eq!(read_matchers(&matchers(&all)), Ok(all));
     }
 
     #[test]

@@ -8,13 +8,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use varve_head::Partition;
 use varve_model::{Error, ErrorKind, HashRange, Matcher, TenantId, TimeRange};
+use varve_runtime::Interrupt;
+use varve_store_rpc::matchers::compile_selectors;
 use varve_wire::{convert, v1};
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
 use crate::hosted::{HostedReplica, RetirementStage};
 use crate::replicas::catch_up_with_earlier_terms;
+use crate::scope::blocking;
 
 /// A selection of one tenant's samples to delete.
 pub(crate) struct SelectedSamples {
@@ -25,10 +29,10 @@ pub(crate) struct SelectedSamples {
 }
 
 impl SelectedSamples {
-    pub(crate) fn read(samples: &v1::Samples) -> Result<Self> {
+    pub(crate) async fn read(samples: &v1::Samples) -> Result<Arc<Self>> {
         let (tenant, range) = convert::read_scope(samples.scope.as_ref())?;
-        let selectors = samples.selectors.iter().map(|set| convert::read_matchers(&set.matchers));
-        Ok(Self { tenant, range, selectors: selectors.collect::<Result<_, _>>()? })
+        let selectors = compile_selectors(samples.scope.as_ref(), &samples.selectors).await?;
+        Ok(Arc::new(Self { tenant, selectors, range }))
     }
 
     /// Returns the replicas among `all` that lead their partition and hold any of the selected data.
@@ -36,7 +40,7 @@ impl SelectedSamples {
     /// # Errors
     /// Fails if a new leader cannot apply the entries of earlier terms, which may hold such data.
     pub(crate) async fn leaders(
-        &self,
+        self: &Arc<Self>,
         all: Vec<Arc<HostedReplica>>,
     ) -> Result<Vec<Arc<HostedReplica>>> {
         let mut leaders = Vec::new();
@@ -44,21 +48,30 @@ impl SelectedSamples {
             if !hosted.is(RetirementStage::Shipped) && !catch_up_with_earlier_terms(&hosted).await {
                 return Err(IngesterError::NoLeader(hosted.id));
             }
-            if self.has_data_in(&hosted) {
+            let (samples, partition) = (Arc::clone(self), Arc::clone(&hosted.partition));
+            let interrupt = Interrupt::default();
+            let _guard = interrupt.on_drop();
+            if blocking("deletion", move || samples.has_data_in(&partition, &interrupt)).await? {
                 leaders.push(hosted);
             }
         }
         Ok(leaders)
     }
 
-    fn has_data_in(&self, hosted: &HostedReplica) -> bool {
+    fn has_data_in(&self, partition: &Partition, interrupt: &Interrupt) -> Result<bool> {
         let Self { tenant, selectors, range } = self;
         if selectors.is_empty() {
-            return hosted.partition.hash_range(tenant).is_some()
-                || !hosted.partition.metadata(tenant, None, 1).values.is_empty();
+            return Ok(partition.hash_range(tenant).is_some()
+                || !partition.metadata(tenant, None, 1).values.is_empty());
         }
-        let series = |matchers| hosted.partition.series(tenant, matchers, *range, HashRange::ALL);
-        selectors.iter().any(|matchers| series(matchers).any(|slice| !slice.values.is_empty()))
+        for matchers in selectors {
+            let mut slices =
+                partition.series(tenant, matchers, *range, HashRange::ALL, interrupt)?;
+            if slices.any(|slice| !slice.values.is_empty()) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 
@@ -66,10 +79,10 @@ impl Ingester {
     /// Drops shipped samples immediately from each partition that this ingester leads and that
     /// holds any of the selected samples. If a whole tenant is selected, also drops its metadata.
     pub(crate) async fn run_release(&self, request: v1::ReleaseRequest) -> Result<()> {
-        let samples = SelectedSamples::read(&request.samples.unwrap_or_default())?;
+        let samples = SelectedSamples::read(&request.samples.unwrap_or_default()).await?;
         // The release also removes series that were not deleted. Only they keep their places under
         // the series limits.
-        let SelectedSamples { tenant, selectors, range } = &samples;
+        let SelectedSamples { tenant, selectors, range } = &*samples;
         for hosted in self.hosted() {
             hosted.partition.deactivate_deleted_series(tenant, selectors, *range).await?;
         }

@@ -107,7 +107,7 @@ impl InProcessSource for Ingester {
 impl Store for Ingester {
     type SelectStream = BoxStream<'static, Result<v1::SelectFrame, Status>>;
     type SeriesStream = ReceiverStream<Result<v1::SeriesFrame, Status>>;
-    type UsageStream = ReceiverStream<Result<v1::UsageFrame, Status>>;
+    type UsageStream = BoxStream<'static, Result<v1::UsageFrame, Status>>;
 
     async fn select(
         &self,

@@ -138,6 +138,8 @@ pub struct Inner {
     pub(crate) shipped_reads: ShippedReads,
     pub(crate) cluster: Option<Cluster>,
     pub(crate) selects: Arc<FairSemaphore>,
+    /// The slots of the reads that return no samples. They limit the number of blocking threads.
+    pub(crate) lookups: Arc<FairSemaphore>,
     /// The budget for the snapshots of in-flight reads.
     pub(crate) read_memory: MemoryPool,
     /// Whether the ingester is transferring its leaderships before a shutdown.
@@ -250,6 +252,7 @@ pub fn start(
             damage_found: tokio::sync::Notify::new(),
             open_log: RateLimitedLog::new(std::time::Duration::from_secs(10)),
             selects: FairSemaphore::new(config.select_concurrency, usize::MAX),
+            lookups: FairSemaphore::new(config.select_concurrency, usize::MAX),
             read_memory,
             config,
             topology: deps.topology,

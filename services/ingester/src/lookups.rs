@@ -5,16 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use varve_block::Estimate;
-use varve_head::{HeadResult, Partition};
-use varve_model::{Labels, TimeRanges};
+use varve_head::{HeadError, HeadResult, LabelSets, Partition};
+use varve_model::{Labels, Matcher, TimeRanges};
+use varve_runtime::Interrupt;
 use varve_runtime::memory::MemoryUse;
 use varve_store_rpc::lists::{self, SeriesFrames};
+use varve_store_rpc::matchers::compile_selectors;
 use varve_store_rpc::stream::{Frames, at_most, channel};
 use varve_wire::{convert, v1};
 
 use crate::Ingester;
 use crate::error::Result;
-use crate::scope::{Scope, paced};
+use crate::scope::Scope;
 
 /// Minimum number of label sets that a blocking thread collects at a time. Each partition returns at
 /// least one slice, and a slice is often too small to be worth a thread switch and a frame.
@@ -28,19 +30,38 @@ fn header(released_at: u64) -> Option<v1::SelectHeader> {
     Some(v1::SelectHeader { released_at })
 }
 
-/// Joins the next slices until they have [`SERIES_PER_GROUP`] label sets or [`BYTES_PER_GROUP`].
-/// Also returns whether all slices were read.
-fn next_group(slices: &mut impl Iterator<Item = HeadResult<Labels>>) -> (HeadResult<Labels>, bool) {
-    let (mut group, mut bytes) = (HeadResult::default(), 0);
-    for slice in slices {
-        group.released_at = group.released_at.max(slice.released_at);
-        bytes += slice.values.iter().map(Labels::memory).sum::<usize>();
-        group.values.extend(slice.values);
-        if group.values.len() >= SERIES_PER_GROUP || bytes >= BYTES_PER_GROUP {
-            return (group, false);
+/// The label sets that a series request has not read yet.
+struct RemainingSeries {
+    matchers: Vec<Matcher>,
+    partitions: std::vec::IntoIter<Arc<Partition>>,
+    /// The slices of the partition that is being read.
+    current: Option<LabelSets>,
+}
+
+impl RemainingSeries {
+    /// Joins the next slices until they have [`SERIES_PER_GROUP`] label sets or [`BYTES_PER_GROUP`].
+    /// Also returns whether all slices were read.
+    fn next_group(
+        &mut self,
+        Scope { tenant, range, hash_range, .. }: &Scope,
+        interrupt: &Interrupt,
+    ) -> Result<(HeadResult<Labels>, bool), HeadError> {
+        let (mut group, mut bytes) = (HeadResult::default(), 0);
+        while group.values.len() < SERIES_PER_GROUP && bytes < BYTES_PER_GROUP {
+            interrupt.check()?;
+            if let Some(slice) = self.current.as_mut().and_then(Iterator::next) {
+                group.released_at = group.released_at.max(slice.released_at);
+                bytes += slice.values.iter().map(Labels::memory).sum::<usize>();
+                group.values.extend(slice.values);
+                continue;
+            }
+            self.current = None;
+            let Some(next) = self.partitions.next() else { return Ok((group, true)) };
+            self.current =
+                Some(next.series(tenant, &self.matchers, *range, *hash_range, interrupt)?);
         }
+        Ok((group, false))
     }
-    (group, true)
 }
 
 /// Extends the ranges until they merge into at most [`MAX_TIME_RANGES`].
@@ -58,17 +79,19 @@ impl Ingester {
         &self,
         request: v1::EstimateRequest,
     ) -> Result<v1::EstimateResponse> {
-        let scope = self.read_scope(request.scope.as_ref())?;
+        let scope = Arc::new(self.read_scope(request.scope.as_ref())?);
         let matchers =
             varve_store_rpc::matchers::compile(request.scope.as_ref(), &request.matchers).await?;
         // An estimate takes a snapshot of the head like a select, so it counts toward the select
         // concurrency limit.
         let mut permit = self.permit(&scope, "estimate request").await?;
-        paced(scope.cpu.clone(), "estimate request", move || {
+        self.paced(&scope, "estimate request", move |scope, interrupt| {
             let (mut released_at, mut sum, mut times) = (0, Estimate::default(), TimeRanges::EMPTY);
-            let selections = scope.select(&matchers, &Default::default(), &mut permit)?.into_iter();
+            let selections =
+                scope.select(&matchers, &Default::default(), &mut permit, interrupt)?.into_iter();
             for read in selections.flat_map(|one| one.snapshots(scope.range, scope.catalog_version))
             {
+                interrupt.check().map_err(HeadError::from)?;
                 released_at = read.released_at.max(released_at);
                 sum += read.estimate();
                 times = bounded(read.spans().chain(times.as_slice().iter().copied()).collect());
@@ -84,23 +107,26 @@ impl Ingester {
         &self,
         request: v1::SeriesRequest,
     ) -> Result<Frames<v1::SeriesFrame>> {
-        let scope = self.read_scope(request.scope.as_ref())?;
+        let scope = Arc::new(self.read_scope(request.scope.as_ref())?);
         let matchers =
             varve_store_rpc::matchers::compile(request.scope.as_ref(), &request.matchers).await?;
         let (send, end, receive) = channel();
-        let mut frames = SeriesFrames::new(send, request.limit);
-        let Scope { cpu, tenant, range, hash_range, partitions, .. } = scope;
-        let mut slices = partitions
-            .into_iter()
-            .flat_map(move |p| p.series(&tenant, &matchers, range, hash_range));
+        let mut frames = SeriesFrames::new(send.clone(), request.limit);
+        let (ingester, partitions) = (self.clone(), scope.partitions.clone().into_iter());
+        let mut remaining = RemainingSeries { matchers, partitions, current: None };
         varve_runtime::spawn(async move {
             loop {
                 // No thread or lock is held while waiting for a slow reader.
-                let next = paced(cpu.clone(), "series request", move || {
-                    Ok((next_group(&mut slices), slices))
+                let next = ingester.paced(&scope, "series request", move |scope, interrupt| {
+                    Ok((remaining.next_group(scope, interrupt)?, remaining))
                 });
-                let Ok(((group, is_last), rest)) = next.await else { return };
-                slices = rest;
+                let next = tokio::select! {
+                    biased;
+                    () = send.closed() => return,
+                    next = next => next,
+                };
+                let Ok(((group, is_last), rest)) = next else { return };
+                remaining = rest;
                 if !frames.put(group.released_at, &group.values).await || is_last {
                     break;
                 }
@@ -114,14 +140,16 @@ impl Ingester {
         &self,
         request: v1::LabelNamesRequest,
     ) -> Result<v1::LabelsResponse> {
-        let scope = self.read_scope(request.scope.as_ref())?;
+        let scope = Arc::new(self.read_scope(request.scope.as_ref())?);
         let matchers =
             varve_store_rpc::matchers::compile(request.scope.as_ref(), &request.matchers).await?;
         let mut page = lists::page(&request.after, request.limit);
-        paced(scope.cpu.clone(), "label names request", move || {
-            let Scope { tenant, range, partitions, .. } = &scope;
-            let lookup = |p: &Arc<Partition>| p.label_names(tenant, &matchers, *range, &mut page);
-            let released_at = partitions.iter().map(lookup).max().unwrap_or(0);
+        self.paced(&scope, "label names request", move |scope, interrupt| {
+            let (Scope { tenant, range, partitions, .. }, mut released_at) = (scope, 0);
+            for partition in partitions {
+                let found = partition.label_names(tenant, &matchers, *range, &mut page, interrupt);
+                released_at = found?.max(released_at);
+            }
             Ok(lists::page_response(released_at, page))
         })
         .await
@@ -131,15 +159,23 @@ impl Ingester {
         &self,
         request: v1::LabelValuesRequest,
     ) -> Result<v1::LabelsResponse> {
-        let scope = self.read_scope(request.scope.as_ref())?;
+        let scope = Arc::new(self.read_scope(request.scope.as_ref())?);
         let matchers =
             varve_store_rpc::matchers::compile(request.scope.as_ref(), &request.matchers).await?;
         let mut page = lists::page(&request.after, request.limit);
-        paced(scope.cpu.clone(), "label values request", move || {
-            let (Scope { tenant, range, partitions, .. }, name) = (&scope, &request.name);
-            let lookup =
-                |p: &Arc<Partition>| p.label_values(tenant, name, &matchers, *range, &mut page);
-            let released_at = partitions.iter().map(lookup).max().unwrap_or(0);
+        self.paced(&scope, "label values request", move |scope, interrupt| {
+            let (Scope { tenant, range, partitions, .. }, mut released_at) = (scope, 0);
+            for partition in partitions {
+                let found = partition.label_values(
+                    tenant,
+                    &request.name,
+                    &matchers,
+                    *range,
+                    &mut page,
+                    interrupt,
+                );
+                released_at = found?.max(released_at);
+            }
             Ok(lists::page_response(released_at, page))
         })
         .await
@@ -149,22 +185,22 @@ impl Ingester {
         &self,
         request: v1::ExemplarsRequest,
     ) -> Result<v1::ExemplarsResponse> {
-        let scope = self.read_scope(request.scope.as_ref())?;
-        let mut selectors = Vec::with_capacity(request.selectors.len());
-        for set in &request.selectors {
-            selectors.push(
-                varve_store_rpc::matchers::compile(request.scope.as_ref(), &set.matchers).await?,
-            );
-        }
+        let scope = Arc::new(self.read_scope(request.scope.as_ref())?);
+        let selectors = compile_selectors(request.scope.as_ref(), &request.selectors).await?;
         let memory = self.read_memory.tenant(scope.tenant.as_str());
         let memory =
             memory.child("request", MemoryUse::HeadReads.setting(), memory.limit()).lease();
-        paced(scope.cpu.clone(), "exemplars request", move || {
+        self.paced(&scope, "exemplars request", move |scope, interrupt| {
             let mut released_at = 0;
             let mut series: BTreeMap<Labels, Vec<v1::Exemplar>> = BTreeMap::new();
             for partition in &scope.partitions {
-                let result =
-                    partition.exemplars(&scope.tenant, &selectors, scope.range, &memory)?;
+                let result = partition.exemplars(
+                    &scope.tenant,
+                    &selectors,
+                    scope.range,
+                    &memory,
+                    interrupt,
+                )?;
                 released_at = released_at.max(result.released_at);
                 for one in result.values {
                     let exemplars = one.exemplars.iter().map(convert::exemplar);
@@ -187,9 +223,9 @@ impl Ingester {
         &self,
         request: v1::MetadataRequest,
     ) -> Result<v1::MetadataResponse> {
-        let scope = self.read_scope(request.scope.as_ref())?;
+        let scope = Arc::new(self.read_scope(request.scope.as_ref())?);
         let limit = at_most(request.limit);
-        paced(scope.cpu.clone(), "metadata request", move || {
+        self.paced(&scope, "metadata request", move |scope, _| {
             let metric = (!request.metric.is_empty()).then_some(request.metric.as_str());
             let (mut released_at, mut families) = (0, BTreeSet::new());
             for partition in &scope.partitions {

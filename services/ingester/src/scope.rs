@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use futures::stream::{BoxStream, Stream, StreamExt};
 use varve_head::{Partition, Selection};
 use varve_model::{HashRange, Matcher, TenantId, TimeRange};
-use varve_runtime::FairPermit;
 use varve_runtime::cpu::CpuShare;
 use varve_runtime::memory::Lease;
+use varve_runtime::{FairPermit, Interrupt};
 use varve_store_rpc::known::KnownSeries;
 use varve_wire::{convert, v1};
 
@@ -45,16 +46,17 @@ impl Scope {
     ///
     /// # Errors
     /// `ReadsOverloaded` if the memory for the snapshots cannot be reserved. `TooManySeries` if
-    /// more than `max_series` series match.
+    /// more than `max_series` series match. Also fails soon after `interrupt` is triggered.
     pub(crate) fn select(
         &self,
         matchers: &[Matcher],
         known: &KnownSeries,
         permit: &mut ReadPermit,
+        interrupt: &Interrupt,
     ) -> Result<Vec<Selection>> {
         let mut series = 0;
         let select = |partition: &Arc<Partition>| {
-            let selection = partition.find(&self.tenant, matchers, self.hash_range);
+            let selection = partition.find(&self.tenant, matchers, self.hash_range, interrupt)?;
             let selection = selection.without_known_labels(|source| known.of(source));
             series += selection.len() as u64;
             if self.max_series > 0 && series > self.max_series {
@@ -123,16 +125,41 @@ impl Ingester {
         let memory = self.read_memory.tenant(scope.tenant.as_str()).lease();
         Ok(ReadPermit { _slot, memory, allowance: READ_ALLOWANCE })
     }
+
+    /// Runs a part of a lookup on a blocking thread, in a turn of the scope's tenant. Dropping the
+    /// future triggers the interrupt that `work` receives.
+    ///
+    /// # Errors
+    /// Fails like [`blocking`].
+    pub(crate) async fn paced<T: Send + 'static>(
+        &self,
+        scope: &Arc<Scope>,
+        operation: &'static str,
+        work: impl FnOnce(&Scope, &Interrupt) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        scope.cpu.turn().await;
+        let slot = self.lookups.acquire(scope.tenant.as_str()).await;
+        let slot = slot.map_err(|_| IngesterError::Interrupted(operation))?;
+        let (scope, interrupt) = (Arc::clone(scope), Interrupt::default());
+        let _guard = interrupt.on_drop();
+        blocking(operation, move || {
+            let _slot = slot;
+            scope.cpu.run(|| work(&scope, &interrupt))
+        })
+        .await
+    }
 }
 
-/// Like [`blocking`], but in a turn of the tenant whose share is `cpu`.
-pub(crate) async fn paced<T: Send + 'static>(
-    cpu: CpuShare,
-    operation: &'static str,
-    work: impl FnOnce() -> Result<T> + Send + 'static,
-) -> Result<T> {
-    cpu.turn().await;
-    blocking(operation, move || cpu.run(work)).await
+/// Returns a stream with the items of `stream` that triggers `interrupt` when it is dropped.
+pub(crate) fn interrupt_on_drop<T: 'static>(
+    stream: impl Stream<Item = T> + Send + 'static,
+    interrupt: &Interrupt,
+) -> BoxStream<'static, T> {
+    let guard = interrupt.on_drop();
+    let holding_guard = stream.inspect(move |_| {
+        let _guard = &guard;
+    });
+    holding_guard.boxed()
 }
 
 /// Runs work that reads files or encodes samples on a blocking thread.

@@ -15,7 +15,7 @@ use prometheus::IntCounter;
 use tonic::Status;
 use varve_head::{HeadRead, Selection};
 use varve_runtime::cpu::CpuShare;
-use varve_runtime::{may_block, spawn_blocking};
+use varve_runtime::{Interrupt, may_block, spawn_blocking};
 use varve_store_rpc::in_process::{PartStream, SelectPart};
 use varve_store_rpc::known::KnownSeries;
 use varve_store_rpc::stream::BlockingSender;
@@ -23,7 +23,7 @@ use varve_wire::v1;
 
 use crate::Ingester;
 use crate::error::{IngesterError, Result};
-use crate::scope::ReadPermit;
+use crate::scope::{ReadPermit, interrupt_on_drop};
 
 /// Number of series from which a second thread saves more time than waking it costs.
 const MIN_PARALLEL_SERIES: usize = 1024;
@@ -38,8 +38,9 @@ impl Ingester {
         let mut permit = self.permit(&scope, "select request").await?;
         let series_sent = self.metrics.series_sent.clone();
         let (second, of_second) = BlockingSender::new();
-        let begin = move || -> Box<dyn Iterator<Item = Result<SelectPart, Status>> + Send> {
-            let selections = match scope.cpu.run(|| scope.select(&matchers, &known, &mut permit)) {
+        let begin = move |interrupt: Interrupt| -> Box<dyn Iterator<Item = Result<SelectPart, Status>> + Send> {
+            let select = || scope.select(&matchers, &known, &mut permit, &interrupt);
+            let selections = match scope.cpu.run(select) {
                 Ok(selections) => selections,
                 Err(error) => {
                     second.finish();
@@ -67,11 +68,12 @@ impl Ingester {
             Box::new(state.parts())
         };
         if may_block() {
-            return Ok(stream::select(of_second, stream::iter(begin())).boxed());
+            return Ok(stream::select(of_second, stream::iter(begin(Interrupt::current()))).boxed());
         }
-        let (first, of_first) = BlockingSender::new();
-        drop(spawn_blocking(move || first.send_all(begin())));
-        Ok(stream::select(of_second, of_first).boxed())
+        let ((first, of_first), interrupt) = (BlockingSender::new(), Interrupt::default());
+        let parts = interrupt_on_drop(stream::select(of_second, of_first), &interrupt);
+        drop(spawn_blocking(move || first.send_all(begin(interrupt))));
+        Ok(parts)
     }
 }
 

@@ -69,7 +69,7 @@ impl Ingester {
             }
         }
         if let Some(only) = request.only {
-            hosted = SelectedSamples::read(&only)?.leaders(hosted).await?;
+            hosted = SelectedSamples::read(&only).await?.leaders(hosted).await?;
         }
         // Ship concurrently, so that the commits can share catalog versions.
         let shipped = join_all(hosted.iter().map(|hosted| self.ship_all(hosted))).await;

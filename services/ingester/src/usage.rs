@@ -3,35 +3,43 @@
 //! The partitions are read one after the other, a few series at a time. A request therefore holds
 //! only the references of one partition's matching series.
 
-use tokio_stream::wrappers::ReceiverStream;
+use futures::stream::BoxStream;
 use tonic::Status;
-use varve_head::Partition;
+use varve_head::{HeadRead, Partition};
 use varve_model::Matcher;
+use varve_runtime::Interrupt;
 use varve_store_rpc::stream::BlockingSender;
 use varve_store_rpc::usage::UsageFrames;
 use varve_wire::{convert, v1};
 
 use crate::Ingester;
-use crate::error::Result;
-use crate::scope::Scope;
+use crate::error::{IngesterError, Result};
+use crate::scope::{Scope, interrupt_on_drop};
 
 impl Ingester {
     pub(crate) async fn run_usage(
         &self,
         request: v1::UsageRequest,
-    ) -> Result<ReceiverStream<Result<v1::UsageFrame, Status>>> {
+    ) -> Result<BoxStream<'static, Result<v1::UsageFrame, Status>>> {
         let scope = self.read_scope(request.scope.as_ref())?;
         let matchers =
             varve_store_rpc::matchers::compile(request.scope.as_ref(), &request.matchers).await?;
         // A usage request scans the head like a select, so it counts toward the select concurrency
         // limit.
         let permit = self.permit(&scope, "usage request").await?;
-        let (outlet, receive) = BlockingSender::new();
+        let ((outlet, receive), interrupt) = (BlockingSender::new(), Interrupt::default());
+        let receive = interrupt_on_drop(receive, &interrupt);
         let frames = scope.partitions.clone().into_iter().flat_map(move |partition| {
             let _permit = &permit;
-            frames(&partition, &scope, &matchers, &request)
+            let (frames, error) = match frames(&partition, &scope, &matchers, &request, &interrupt)
+            {
+                Ok(frames) => (Some(frames), None),
+                Err(error) => (None, Some(Err(error))),
+            };
+            frames.into_iter().flatten().chain(error)
         });
-        drop(varve_runtime::spawn_blocking(move || outlet.send_all(frames.map(Ok))));
+        let frames = frames.map(|frame| frame.map_err(Status::from));
+        drop(varve_runtime::spawn_blocking(move || outlet.send_all(frames)));
         Ok(receive)
     }
 }
@@ -42,15 +50,16 @@ fn frames(
     scope: &Scope,
     matchers: &[Matcher],
     request: &v1::UsageRequest,
-) -> impl Iterator<Item = v1::UsageFrame> + use<> {
+    interrupt: &Interrupt,
+) -> Result<impl Iterator<Item = Result<v1::UsageFrame>> + use<>> {
     let (by, with_hashes) = (request.by.clone(), !request.count_only);
-    let selection = partition.find(&scope.tenant, matchers, scope.hash_range);
+    let selection = partition.find(&scope.tenant, matchers, scope.hash_range, interrupt)?;
     // The range is read between the selection and the snapshots, so it contains every counted series.
     let hash_range = partition.hash_range(&scope.tenant).filter(|_| !selection.is_empty());
     let hash_range = hash_range.map(|range| convert::hash_range(range).unwrap_or_default());
     let reads = selection.snapshots(scope.range, scope.catalog_version);
     let (mut frames, mut released_at) = (UsageFrames::default(), 0);
-    reads.map(Some).chain([None]).flat_map(move |read| {
+    let mut frames_of = move |read: Option<HeadRead>| {
         let Some(read) = read else {
             let mut rest = frames.take_all();
             if let Some(last) = rest.last_mut() {
@@ -64,5 +73,10 @@ fn frames(
             frames.add(value, hash, estimate);
         }
         frames.take_full()
-    })
+    };
+    let interrupt = interrupt.clone();
+    Ok(reads.map(Some).chain([None]).flat_map(move |read| match interrupt.check() {
+        Ok(()) => frames_of(read).into_iter().map(Ok).collect(),
+        Err(error) => vec![Err(IngesterError::Head(error.into()))],
+    }))
 }

@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use varve_model::{Error, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange};
 use varve_promql::source::Reservation;
 use varve_query::{Session, Usage};
+use varve_runtime::TimeSlice;
 use varve_service::{QueryResponse, StorageUsage, UsageQuery, ValueUsage};
 
 use crate::Service;
@@ -79,12 +80,8 @@ async fn set_last_queried(
                 label_values(session, METRIC_NAME, matchers, range, 0).await?.0
             }
             _ => {
-                let matches = |name: &str| {
-                    matchers.iter().all(|m| m.name() != METRIC_NAME || m.matches(name))
-                };
-                // Many regular expressions over many names must not block other tasks.
-                tokio::task::yield_now().await;
-                remaining.keys().filter(|name| matches(name)).map(|&name| name.into()).collect()
+                let names: Vec<&str> = remaining.keys().copied().collect();
+                matching_names(matchers, names).await.into_iter().map(Into::into).collect()
             }
         };
         for last_queried in selected.iter().filter_map(|name| remaining.remove(name.as_str())) {
@@ -92,6 +89,20 @@ async fn set_last_queried(
         }
     }
     Ok(())
+}
+
+/// Returns the `names` that satisfy the matchers on the metric name, without blocking other tasks.
+pub(crate) async fn matching_names(mut matchers: Vec<Matcher>, names: Vec<&str>) -> Vec<&str> {
+    matchers.retain(|matcher| matcher.name() == METRIC_NAME);
+    // The caller may check many selectors in a row.
+    tokio::task::yield_now().await;
+    let (mut matching, mut slice) = (Vec::new(), TimeSlice::default());
+    for name in names {
+        if slice.run(Matcher::all_in_steps(&matchers, |_| name)).await {
+            matching.push(name);
+        }
+    }
+    matching
 }
 
 /// Returns whether the metrics of a selector depend on other labels than the metric name.

@@ -8,6 +8,7 @@ use varve_block::{BlockReader, Estimate};
 use varve_model::{Matcher, PageBuilder};
 use varve_runtime::trace;
 use varve_store_rpc::lists::{self, SeriesFrames};
+use varve_store_rpc::matchers::compile_selectors;
 use varve_store_rpc::stream::{Frames, at_most, channel};
 use varve_wire::{convert, v1};
 
@@ -162,10 +163,7 @@ impl Gateway {
         &self,
         request: v1::ExemplarsRequest,
     ) -> Result<v1::ExemplarsResponse, Status> {
-        let mut selectors = Vec::with_capacity(request.selectors.len());
-        for set in &request.selectors {
-            selectors.push(read_matchers(request.scope.as_ref(), &set.matchers).await?);
-        }
+        let selectors = compile_selectors(request.scope.as_ref(), &request.selectors).await?;
         let borrowed: Vec<&[Matcher]> = selectors.iter().map(Vec::as_slice).collect();
         let scope = self.open(request.scope, &borrowed).await?;
         let range = scope.range;

@@ -1,9 +1,13 @@
 //! Validates the scope of a request: tenant, time range, hash range and blocks.
 
+use std::sync::Arc;
+
 use tonic::Status;
 use varve_block::{BlockEntry, BlockReader, FILTER_FILE};
-use varve_model::{ErrorKind, Matcher, TenantId, TimeRange, TimeRanges};
+use varve_model::{DeletionIndex, ErrorKind, Matcher, TenantId, TimeRange, TimeRanges};
+use varve_runtime::TimeSlice;
 use varve_runtime::trace::Span;
+use varve_store_rpc::matchers::compile_deletions;
 use varve_wire::{convert, status, v1};
 
 use crate::Gateway;
@@ -64,8 +68,8 @@ impl Gateway {
         let (tenant, range) = read_scope(scope.as_ref())?;
         let scope = scope.unwrap_or_default();
         let hash_range = convert::read_hash_range(scope.hash_range)?;
-        let deletions = scope.deletions.iter().map(convert::read_deletion);
-        let deletions = deletions.collect::<Result<Vec<_>, _>>()?;
+        let deletions = compile_deletions(&scope).await?;
+        let mut slice = TimeSlice::default();
         let (listed, requested) = (scope.blocks, scope.times);
         let (mut entries, mut times) = (Vec::with_capacity(listed.len()), Vec::new());
         for (at, bytes) in listed.into_iter().enumerate() {
@@ -73,7 +77,11 @@ impl Gateway {
                 status::status(ErrorKind::Invalid, format!("failed to decode block entry: {e}"))
             })?;
             let requested = requested.get(at).map_or(range.into(), convert::read_times);
-            let has_name = selectors.iter().any(|matchers| entry.matches_names(matchers));
+            let mut has_name = false;
+            for matchers in selectors {
+                slice.checkpoint().await;
+                has_name = has_name || entry.matches_names(matchers);
+            }
             if has_name && requested.overlaps(entry.span()) {
                 entries.push(entry);
                 times.push(requested);
@@ -93,7 +101,11 @@ impl Gateway {
         let readers = readers.map(|(reader, digests)| reader.with_digests(digests));
         let mut readers: Vec<_> = readers.map(|reader| reader.within(hash_range)).collect();
         if !deletions.is_empty() {
-            readers.iter_mut().for_each(|reader| *reader = reader.with_deletions(&deletions));
+            let index = Arc::new(DeletionIndex::new(deletions));
+            for reader in &mut readers {
+                slice.checkpoint().await;
+                *reader = reader.with_deletion_index(&index);
+            }
         }
         BlockReader::share_request(&mut readers);
         Span::current().set_number("varve.blocks_read", readers.len());

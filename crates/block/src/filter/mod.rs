@@ -13,7 +13,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use varve_model::Matcher;
+use varve_model::{MAX_PRUNING_MATCHERS, Matcher};
 
 use self::bloom::LabelKeys;
 
@@ -93,7 +93,8 @@ impl FilterQuery {
             let values = values.map(|all| all.iter().map(|value| keys.value(value)).collect());
             Condition { included: keys.included(), omitted: keys.omitted(), values }
         };
-        Self(matchers.iter().filter(|m| !m.matches_empty()).map(condition).collect())
+        let required = matchers.iter().filter(|m| !m.matches_empty());
+        Self(required.take(MAX_PRUNING_MATCHERS).map(condition).collect())
     }
 
     /// Checks the selector against the filter of a catalog entry, if the entry has one.

@@ -48,6 +48,7 @@ use varve_model::format::Data;
 use varve_model::{
     Exemplar, HashRange, Labels, Matcher, Metadata, PageBuilder, TimeRange, TimeRanges,
 };
+use varve_runtime::TimeSlice;
 use varve_runtime::memory::Lease;
 
 use self::deletions::Deletions;
@@ -318,7 +319,9 @@ impl BlockReader {
             return Ok(Vec::new());
         };
         let mut series: HashMap<i64, Labels> = HashMap::new();
+        let mut slice = TimeSlice::default();
         for matchers in selectors {
+            slice.checkpoint().await;
             if !self.inner.entry.matches_names(&matchers) {
                 continue;
             }
@@ -331,12 +334,14 @@ impl BlockReader {
         let mut matched: Vec<(i64, Vec<Exemplar>)> =
             extras::exemplars(&source, &series, range).await?.into_iter().collect();
         matched.sort_by_key(|(series, _)| *series);
-        let to_result = |(row, mut exemplars)| {
-            let labels = series.get(&row)?.clone();
-            self.deletions.apply_to_exemplars(&labels, &mut exemplars);
-            (!exemplars.is_empty()).then_some(SeriesExemplars { labels, exemplars })
-        };
-        Ok(matched.into_iter().filter_map(to_result).collect())
+        let mut all = Vec::with_capacity(matched.len());
+        for (row, mut exemplars) in matched {
+            let Some(labels) = series.remove(&row) else { continue };
+            let deleted = self.deletions.times(&labels, &mut slice).await;
+            exemplars.retain(|exemplar| !deleted.contains(exemplar.timestamp));
+            all.extend((!exemplars.is_empty()).then_some(SeriesExemplars { labels, exemplars }));
+        }
+        Ok(all)
     }
 
     /// Estimates the memory needed to scan the labels of the block's series, in bytes. Reads only the

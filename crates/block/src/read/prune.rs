@@ -4,7 +4,7 @@
 use parquet::arrow::arrow_reader::{RowSelection, RowSelector};
 use parquet::file::metadata::ParquetMetaData;
 use parquet::file::page_index::column_index::ColumnIndexMetaData;
-use varve_model::Matcher;
+use varve_model::{MAX_PRUNING_MATCHERS, Matcher};
 
 /// Returns the rows of row group `group` that may satisfy all matchers, or `None` if there are
 /// none. Each matcher is paired with its column index.
@@ -15,16 +15,10 @@ pub(super) fn select_rows(
 ) -> Option<RowSelection> {
     let rows = usize::try_from(metadata.row_group(group).num_rows()).ok()?;
     let mut selection = RowSelection::from(vec![RowSelector::select(rows)]);
-    for (column, matcher) in matchers {
-        let Some(values) = matcher.set_matches() else {
-            continue;
-        };
-        let may_match = |min: Option<&[u8]>, max: Option<&[u8]>| {
-            values.iter().any(|v| {
-                let v = v.as_bytes();
-                min.is_none_or(|min| min <= v) && max.is_none_or(|max| v <= max)
-            })
-        };
+    let sets = matchers.iter().filter(|(_, matcher)| matcher.set_matches().is_some());
+    for (column, matcher) in sets.take(MAX_PRUNING_MATCHERS) {
+        let may_match =
+            |min: Option<&[u8]>, max: Option<&[u8]>| matcher.may_match_between(min, max);
         let bounds = metadata.row_group(group).column(*column).statistics();
         if bounds.is_some_and(|b| !may_match(b.min_bytes_opt(), b.max_bytes_opt())) {
             return None;

@@ -84,8 +84,8 @@ impl BlockReader {
                     let mut read = rollups.read(matched?, Some(&table), range, columns).await?;
                     for one in &mut read {
                         one.needs = needs;
-                        deletions.apply_to_rollup(one);
                     }
+                    deletions.apply_to_rollups(&mut read).await;
                     Ok(read)
                 }
             };

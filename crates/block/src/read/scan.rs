@@ -6,21 +6,23 @@
 //! If many rows must be checked, they are filtered column by column, and each column is read only
 //! for the rows that still match. If there are few rows, all columns are read at once, because an
 //! extra round trip to the bucket costs more than the extra bytes.
+//!
+//! Matchers run in time slices, so a slow matcher neither occupies an async worker nor outlives its
+//! request. The row filters of the Parquet library cannot pause, and are therefore not used.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use arrow_array::{ArrayRef, BooleanArray, RecordBatch};
-use arrow_schema::{ArrowError, SchemaRef};
+use arrow_schema::SchemaRef;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use parquet::arrow::ProjectionMask;
-use parquet::arrow::arrow_reader::{
-    ArrowPredicate, ArrowPredicateFn, RowFilter, RowGroupSelection,
-};
+use parquet::arrow::arrow_reader::{RowGroupSelection, RowSelection};
 use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
 use parquet::file::metadata::{ParquetMetaData, RowGroupMetaData};
-use varve_model::{METRIC_NAME, MatchOp, Matcher};
+use varve_model::{Labels, METRIC_NAME, MatchOp, Matcher};
+use varve_runtime::TimeSlice;
 
 use super::column::DictionaryColumn;
 use super::matched_rows::MatchedRows;
@@ -144,17 +146,16 @@ impl Plan {
     /// Streams the matching series of one row group.
     pub(super) async fn open(
         self: Arc<Self>,
-        source: Source,
+        mut source: Source,
         gate: ScanGate,
         group: usize,
     ) -> Result<BoxStream<'static, Result<MatchedRows>>> {
         let metadata = source.metadata.clone();
-        let Some(selection) = select_rows(metadata.metadata(), group, &self.bounded()) else {
+        let Some(mut selection) = select_rows(metadata.metadata(), group, &self.bounded()) else {
             return Ok(stream::empty().boxed());
         };
         let is_small = selection.row_count() <= MAX_SINGLE_READ_ROWS;
         let described = metadata.parquet_schema();
-        let mask = |columns: Vec<usize>| ProjectionMask::leaves(described, columns);
         let mut filters = self.filters(metadata.metadata());
         let mut output: Vec<usize> = match &self.projection {
             LabelProjection::All | LabelProjection::Labels => {
@@ -173,31 +174,63 @@ impl Plan {
         let mut columns = output.clone();
         columns.extend(self.predicates.iter().map(|(at, _)| *at).filter(|at| !output.contains(at)));
         let permit = gate.admit(metadata.metadata().row_group(group), &columns).await;
-        let mut builder =
-            ParquetRecordBatchStreamBuilder::new_with_metadata(source, metadata.clone())
-                .with_batch_size(BATCH_ROWS)
-                .with_row_group_selections(vec![RowGroupSelection::new(group, Some(selection))]);
+        let mut slice = TimeSlice::default();
         if is_small {
             output = columns;
         } else {
-            let columns = self.predicates.iter().map(|(column, _)| mask(vec![*column]));
-            let predicates = columns.zip(filters.drain(..)).map(|(m, t)| predicate(m, t)).collect();
-            builder = builder
-                .with_row_filter(RowFilter::new(predicates))
-                .with_max_predicate_cache_size(0);
-        }
-        let stream =
-            builder.with_projection(mask(output)).build().map_err(|e| from_parquet(SERIES, e))?;
-        let build = move |batch: Result<RecordBatch>| {
-            let (batch, _held) = (batch?, &permit);
-            let mut keep = vec![true; batch.num_rows()];
-            for filter in &mut filters {
-                filter.run(&batch, &mut keep)?;
+            // The output often includes the filtered columns.
+            source = source.remembering();
+            for ((column, _), mut filter) in
+                self.predicates.iter().zip(std::mem::take(&mut filters))
+            {
+                let (mut batches, mut masks) =
+                    (read(&source, group, selection.clone(), vec![*column])?, Vec::new());
+                while let Some(batch) = batches.try_next().await? {
+                    let mut keep = vec![true; batch.num_rows()];
+                    filter.run(&batch, &mut keep, &mut slice).await?;
+                    masks.push(BooleanArray::from(keep));
+                }
+                if masks.iter().map(BooleanArray::len).sum::<usize>() != selection.row_count() {
+                    return Err(BlockError::corrupt(
+                        SERIES,
+                        "a column has the wrong number of rows",
+                    ));
+                }
+                selection = selection.and_then(&RowSelection::from_filters(&masks));
+                if !selection.selects_any() {
+                    return Ok(stream::empty().boxed());
+                }
             }
-            Ok(MatchedRows::new(batch, &keep))
-        };
-        Ok(batches(SERIES, stream).map(build).boxed())
+        }
+        let scan = (read(&source, group, selection, output)?, filters, slice, permit);
+        let matched = stream::try_unfold(scan, |mut scan| async move {
+            let (batches, filters, slice, _permit) = &mut scan;
+            let Some(batch) = batches.try_next().await? else { return Ok(None) };
+            let mut keep = vec![true; batch.num_rows()];
+            for filter in filters {
+                filter.run(&batch, &mut keep, slice).await?;
+            }
+            Ok(Some((MatchedRows::new(batch, &keep), scan)))
+        });
+        Ok(matched.boxed())
     }
+}
+
+/// Streams some columns of the selected rows of a row group.
+fn read(
+    source: &Source,
+    group: usize,
+    rows: RowSelection,
+    columns: Vec<usize>,
+) -> Result<BoxStream<'static, Result<RecordBatch>>> {
+    let stream =
+        ParquetRecordBatchStreamBuilder::new_with_metadata(source.clone(), source.metadata.clone())
+            .with_batch_size(BATCH_ROWS)
+            .with_row_group_selections(vec![RowGroupSelection::new(group, Some(rows))])
+            .with_projection(ProjectionMask::leaves(source.metadata.parquet_schema(), columns))
+            .build()
+            .map_err(|e| from_parquet(SERIES, e))?;
+    Ok(batches(SERIES, stream))
 }
 
 /// Returns the rank of a matcher in the evaluation order, lowest first.
@@ -212,17 +245,6 @@ fn cost(m: &Matcher) -> u8 {
         (false, MatchOp::Regex) if !m.matches_empty() => 3,
         _ => 4,
     }
-}
-
-fn predicate(mask: ProjectionMask, mut filter: ColumnFilter) -> Box<dyn ArrowPredicate> {
-    let run = move |batch: RecordBatch| {
-        let mut keep = vec![true; batch.num_rows()];
-        match filter.run(&batch, &mut keep) {
-            Ok(()) => Ok(BooleanArray::from(keep)),
-            Err(e) => Err(ArrowError::ExternalError(Box::new(e))),
-        }
-    };
-    Box::new(ArrowPredicateFn::new(mask, run))
 }
 
 /// The matchers of one column, with a cached result for each dictionary key.
@@ -241,24 +263,55 @@ impl ColumnFilter {
     }
 
     /// Clears `keep` for the rows that do not match.
-    pub(super) fn run(&mut self, batch: &RecordBatch, keep: &mut [bool]) -> Result<()> {
+    pub(super) async fn run(
+        &mut self,
+        batch: &RecordBatch,
+        keep: &mut [bool],
+        slice: &mut TimeSlice,
+    ) -> Result<()> {
         let (at, dictionary) = self.column(batch)?;
         DictionaryColumn::new(SERIES, batch.column(at))?;
-        for (keep, &key) in keep.iter_mut().zip(dictionary.keys).filter(|(keep, _)| **keep) {
-            *keep = self.key_matches(&dictionary, key)?;
+        slice.spend(keep.len());
+        slice.pause_if_over().await;
+        let mut first = 0;
+        while let Some(row) = self.run_in_slice(&dictionary, (first, &mut *keep), slice)? {
+            let key = dictionary.keys[row];
+            let rest = self.rest(&dictionary, key)?;
+            let result = slice.run(self.steps(&dictionary, key, rest.as_ref())).await;
+            self.results[key as usize] = Some(result);
+            first = row;
         }
         Ok(())
+    }
+
+    /// Checks the rows from `first` on. Returns the row at which the slice has ended, if it has.
+    fn run_in_slice(
+        &mut self,
+        dictionary: &DictionaryColumn<'_>,
+        (first, keep): (usize, &mut [bool]),
+        slice: &mut TimeSlice,
+    ) -> Result<Option<usize>> {
+        let rows = keep[first..].iter_mut().zip(&dictionary.keys[first..]).enumerate();
+        for (offset, (keep, &key)) in rows.filter(|(_, (keep, _))| **keep) {
+            let Some(result) = self.key_matches(dictionary, key, slice)? else {
+                return Ok(Some(first + offset));
+            };
+            *keep = result;
+        }
+        Ok(None)
     }
 
     /// Returns whether the rows of a checked batch match, if all have the same result. `key_ranges` holds
     /// the range of dictionary keys that the batch uses in each column.
     ///
     /// If the range for this filter's column is large, returns `None` without checking. Series are
-    /// sorted by metric name, so the range for that column is usually small.
+    /// sorted by metric name, so the range for that column is usually small. Also returns `None` if the
+    /// slice ends.
     pub(super) fn common_result(
         &mut self,
         batch: &RecordBatch,
         key_ranges: &[RangeInclusive<i32>],
+        slice: &mut TimeSlice,
     ) -> Result<Option<bool>> {
         let (at, dictionary) = self.column(batch)?;
         let key_ranges = key_ranges[at].clone();
@@ -267,7 +320,7 @@ impl ColumnFilter {
         }
         let mut common = None;
         for key in key_ranges {
-            let result = self.key_matches(&dictionary, key)?;
+            let Some(result) = self.key_matches(&dictionary, key, slice)? else { return Ok(None) };
             if common.replace(result) == Some(!result) {
                 return Ok(None);
             }
@@ -289,23 +342,46 @@ impl ColumnFilter {
         Ok((at, dictionary))
     }
 
-    /// Returns whether rows with this dictionary key match, using the cache.
+    /// Returns whether rows with this dictionary key match, using the cache. Returns `None` if the
+    /// slice ends first.
     #[inline(always)]
-    fn key_matches(&mut self, dictionary: &DictionaryColumn<'_>, key: i32) -> Result<bool> {
-        if let Some(result) = self.results[key as usize] {
-            return Ok(result);
+    fn key_matches(
+        &mut self,
+        dictionary: &DictionaryColumn<'_>,
+        key: i32,
+        slice: &mut TimeSlice,
+    ) -> Result<Option<bool>> {
+        match self.results[key as usize] {
+            None => self.evaluate(dictionary, key, slice),
+            result => Ok(result),
         }
-        let result = self.evaluate(dictionary, key)?;
-        self.results[key as usize] = Some(result);
+    }
+
+    fn evaluate(
+        &mut self,
+        dictionary: &DictionaryColumn<'_>,
+        key: i32,
+        slice: &mut TimeSlice,
+    ) -> Result<Option<bool>> {
+        let rest = self.rest(dictionary, key)?;
+        let result = slice.try_run(self.steps(dictionary, key, rest.as_ref()));
+        self.results[key as usize] = result;
         Ok(result)
     }
 
-    fn evaluate(&self, dictionary: &DictionaryColumn<'_>, key: i32) -> Result<bool> {
-        if self.is_rest {
-            let labels = parse_rest(dictionary.binary(key))?;
-            return Ok(self.matchers.iter().all(|m| m.matches(labels.get(m.name()))));
-        }
-        let value = dictionary.text(key);
-        Ok(self.matchers.iter().all(|m| m.matches(value)))
+    /// Returns the labels of a key if this is the `rest` column.
+    fn rest(&self, dictionary: &DictionaryColumn<'_>, key: i32) -> Result<Option<Labels>> {
+        self.is_rest.then(|| parse_rest(dictionary.binary(key))).transpose()
+    }
+
+    /// Returns the steps that evaluate the matchers for a key. `rest` is the result of [`Self::rest`].
+    fn steps<'a>(
+        &'a self,
+        dictionary: &'a DictionaryColumn<'_>,
+        key: i32,
+        rest: Option<&'a Labels>,
+    ) -> impl FnMut() -> (usize, Option<bool>) + Send {
+        let text = if rest.is_none() { dictionary.text(key) } else { "" };
+        Matcher::all_in_steps(&self.matchers, move |name| rest.map_or(text, |all| all.get(name)))
     }
 }

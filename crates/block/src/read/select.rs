@@ -83,8 +83,10 @@ impl BlockReader {
             };
             Ok::<_, BlockError>(matched.map(read).buffered(BATCHES_AHEAD).try_flatten().boxed())
         };
-        let batches =
-            stream::once(open).try_flatten().map(move |batch| deletions.apply_to_batch(batch?));
+        let batches = stream::once(open).try_flatten().and_then(move |batch| {
+            let deletions = Arc::clone(&deletions);
+            async move { deletions.apply_to_batch(batch).await }
+        });
         until_error(batches.try_filter(|batch| ready(!batch.is_empty())).boxed())
     }
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_model::{DAY_MS, Exemplar, Labels, TimeRange, WINDOW_MS};
+use varve_runtime::TimeSlice;
 
 use super::deletions::Deletions;
 use super::extras::exemplar_rows;
@@ -152,26 +153,27 @@ impl SequentialReader {
         let batch: Vec<MatchedSeries> = self.waiting.drain(..count).collect();
         if let Some(rollups) = &self.rollups {
             let needs = rollups.stored;
-            let to_series = |mut rollup: EncodedRollup| {
-                self.deletions.apply_to_rollup(&mut rollup);
+            let to_series = |rollup: EncodedRollup| {
                 let (labels, chunks, exemplars) = (rollup.labels.clone(), Vec::new(), Vec::new());
                 FullSeries { labels, chunks, rollup: Some(rollup), exemplars }
             };
-            let read = rollups.read(batch, None, TimeRange::ALL, needs).await?;
+            let mut read = rollups.read(batch, None, TimeRange::ALL, needs).await?;
+            self.deletions.apply_to_rollups(&mut read).await;
             return Ok(Some(read.into_iter().map(to_series).collect()));
         }
         let numbers: Vec<i64> = batch.iter().map(|matched| matched.series).collect();
         let read = self.chunks.read_all(batch).await?;
-        let mut out = Vec::with_capacity(read.len());
+        let (mut out, mut slice) = (Vec::with_capacity(read.len()), TimeSlice::default());
         for (mut series, number) in read.into_iter().zip(numbers) {
             series.chunks.iter().try_for_each(|chunk| self.check_row(chunk))?;
-            self.deletions.apply(&mut series)?;
+            let deleted = self.deletions.times(&series.labels, &mut slice).await;
+            Deletions::remove(&mut series, &deleted)?;
             let EncodedSeries { labels, chunks } = series;
             let mut exemplars = match &mut self.exemplars {
                 Some(all) => all.for_series(number).await?,
                 None => Vec::new(),
             };
-            self.deletions.apply_to_exemplars(&labels, &mut exemplars);
+            exemplars.retain(|exemplar| !deleted.contains(exemplar.timestamp));
             out.push(FullSeries { labels, chunks, rollup: None, exemplars });
         }
         Ok(Some(out))

@@ -17,6 +17,7 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use parquet::arrow::arrow_reader::{RowGroupSelection, RowSelection};
 use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
 use varve_model::{HashRange, Labels, Matcher};
+use varve_runtime::TimeSlice;
 use varve_runtime::memory::Lease;
 
 use super::budget::try_borrow;
@@ -132,15 +133,22 @@ impl SeriesTable {
         if !self.load(group, &pages, &plan.projection, is_repeated).await? {
             return plan.open(self.source.clone(), gate, group).await;
         }
-        let mut filters = plan.filters(metadata);
-        let find = move |page: usize| match self.groups[group][page].get() {
-            Some(page) => page.find(&mut filters),
-            None => Err(BlockError::corrupt(
-                SERIES,
-                "a row group has fewer rows than its footer specifies",
-            )),
-        };
-        Ok(stream::iter(pages.into_iter().map(find).filter_map(Result::transpose)).boxed())
+        let scan = (plan.filters(metadata), self, pages.into_iter(), TimeSlice::default());
+        let matched = stream::try_unfold(scan, move |mut scan| async move {
+            let (filters, table, pages, slice) = &mut scan;
+            for page in pages {
+                let Some(page) = table.groups[group][page].get() else {
+                    let detail = "a row group has fewer rows than its footer specifies";
+                    return Err(BlockError::corrupt(SERIES, detail));
+                };
+                let found = page.find(filters, slice).await?;
+                if let Some(rows) = found {
+                    return Ok(Some((rows, scan)));
+                }
+            }
+            Ok(None)
+        });
+        Ok(matched.boxed())
     }
 
     /// Caches `pages` of a row group. Returns `false` if the query should scan the file instead.
@@ -202,18 +210,24 @@ impl SeriesTable {
 
 impl Page {
     /// Returns the rows that satisfy all filters, if there are any.
-    fn find(&self, filters: &mut [ColumnFilter]) -> Result<Option<MatchedRows>> {
+    async fn find(
+        &self,
+        filters: &mut [ColumnFilter],
+        slice: &mut TimeSlice,
+    ) -> Result<Option<MatchedRows>> {
         let Self { batch, key_ranges, labels } = self;
         let mut undecided = Vec::new();
         for filter in filters {
-            match filter.common_result(batch, key_ranges)? {
+            match filter.common_result(batch, key_ranges, slice)? {
                 Some(false) => return Ok(None),
                 Some(true) => {}
                 None => undecided.push(filter),
             }
         }
         let mut keep = vec![true; batch.num_rows()];
-        undecided.into_iter().try_for_each(|filter| filter.run(batch, &mut keep))?;
+        for filter in undecided {
+            filter.run(batch, &mut keep, slice).await?;
+        }
         let matched =
             || MatchedRows { built: Arc::clone(labels), ..MatchedRows::new(batch.clone(), &keep) };
         Ok(keep.contains(&true).then(matched))

@@ -10,4 +10,5 @@ mod open_formats;
 mod reads;
 mod rollups;
 mod round_trip;
+mod slow_matchers;
 mod weeks;

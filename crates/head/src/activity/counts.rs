@@ -275,11 +275,10 @@ impl ActiveCounts {
         }
     }
 
-    /// Deactivates a released series if it has ended.
+    /// Deactivates a released series that satisfies the matchers of `ended`, if it has ended.
     pub(crate) fn deactivate_released(&mut self, hash: u64, ended: EndedSeries<'_>) {
         if let Some(series) = self.released.get(&hash)
             && let Some(labels) = self.labels_of(series)
-            && ended.matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name())))
             && ended.includes(series.end.newest, || labels.to_labels())
         {
             self.add_released_hash(hash, false);

@@ -16,8 +16,10 @@ pub(crate) mod written_range;
 
 use parking_lot::RwLock;
 use varve_model::{HashRange, Labels, Matcher, TenantId, TimeRange};
+use varve_runtime::Interrupt;
 
 use crate::activity::page::{INACTIVE, age_at};
+use crate::read::tenant_reader::TenantReader;
 use crate::series::Series;
 use crate::series::map::PAGES_PER_LOCK;
 use crate::state::State;
@@ -113,7 +115,10 @@ impl EndedSeries<'_> {
 
 /// Deactivates the `ended` series, including released series.
 pub(crate) fn deactivate(state: &RwLock<State>, id: &TenantId, ended: EndedSeries<'_>) {
-    let references = state.read().tenants.get(id).map(|t| t.select(ended.matchers, HashRange::ALL));
+    // A deletion completes even if its request ends, so nothing triggers this interrupt.
+    let interrupt = Interrupt::default();
+    let references =
+        TenantReader::new(state, id, &interrupt).select(ended.matchers, HashRange::ALL);
     for references in references.unwrap_or_default().chunks(SERIES_PER_LOCK) {
         step(state, |state| {
             let Some(tenant) = state.tenants.get_mut(id) else { return };
@@ -129,9 +134,17 @@ pub(crate) fn deactivate(state: &RwLock<State>, id: &TenantId, ended: EndedSerie
     // The released series come last, because a concurrent sweep can add to them.
     let released = state.read().tenants.get(id).map(|tenant| tenant.active.released(true));
     for hashes in released.unwrap_or_default().chunks(SERIES_PER_LOCK) {
+        let copy = |tenant: &Tenant| -> Vec<(u64, Labels)> {
+            let labels =
+                |hash: &u64| Some((*hash, tenant.active.labels_of_released(*hash)?.to_labels()));
+            hashes.iter().filter_map(labels).collect()
+        };
+        let mut series = state.read().tenants.get(id).map(copy).unwrap_or_default();
+        // The matchers may be slow, so they run without the lock.
+        series.retain(|(_, labels)| ended.matchers.iter().all(|m| m.matches(labels.get(m.name()))));
         step(state, |state| {
             let Some(tenant) = state.tenants.get_mut(id) else { return };
-            for hash in hashes {
+            for (hash, _) in &series {
                 tenant.active.deactivate_released(*hash, ended);
             }
         });

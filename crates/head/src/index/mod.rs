@@ -1,11 +1,7 @@
 //! The inverted label index of one tenant: label name → value → series references.
 //!
 //! References are assigned in increasing order, so adding a series only appends to postings lists.
-//! A matcher is evaluated against the values of its label.
-//!
-//! An absent label counts as the empty value, which has no postings list. Matchers that match the
-//! empty string are therefore applied last, as filters on the series that the other matchers
-//! selected.
+//! [`crate::read::matching`] finds the series of a selector.
 
 pub(crate) mod dictionary;
 pub(crate) mod hash;
@@ -20,21 +16,15 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use hashbrown::{HashMap, HashSet};
+use varve_model::Labels;
 
-use varve_model::{Labels, Matcher};
-
-use crate::index::dictionary::{Dictionary, Pair, PairId, Pairs};
+use crate::index::dictionary::{Dictionary, Pair, PairId};
 use crate::index::hash::pair_hash;
 use crate::index::hash_index::HashIndex;
 use crate::index::postings::Postings;
 use crate::index::ranks::Ranks;
 use crate::state::footprint::{self, PAIR_SLOT_BYTES, SeriesCosts};
 
-/// Size ratio above which a matcher is evaluated by checking the labels of each candidate series
-/// instead of intersecting postings. The ratio is the length of the matcher's postings divided by
-/// the number of candidates.
-const PAIR_CHECK_RATIO: usize = 16;
 /// Number of checked references at which a call of [`Index::purge`] starts no further list. Tests
 /// use a smaller value.
 const PURGE_REFERENCES: usize = if cfg!(test) { 2 } else { 1 << 16 };
@@ -235,16 +225,30 @@ impl Index {
     pub(crate) fn names(
         &self,
         after: &str,
-    ) -> impl Iterator<Item = (&str, impl Iterator<Item = PairId>)> {
+    ) -> impl Iterator<Item = (&Arc<str>, impl Iterator<Item = PairId>)> {
         entries_after(&self.names, after).map(|(name, values)| (name, values.values().copied()))
     }
 
     /// Returns the sorted values of label `name` greater than `after`, each with its pair ID.
-    pub(crate) fn values(&self, name: &str, after: &str) -> impl Iterator<Item = (&str, PairId)> {
+    pub(crate) fn values(
+        &self,
+        name: &str,
+        after: &str,
+    ) -> impl Iterator<Item = (&Arc<str>, PairId)> {
         let values = self.names.get(name).into_iter();
         values
             .flat_map(move |values| entries_after(values, after))
             .map(|(value, pair)| (value, *pair))
+    }
+
+    /// Returns the number of values of label `name`.
+    pub(crate) fn value_count(&self, name: &str) -> usize {
+        self.names.get(name).map_or(0, BTreeMap::len)
+    }
+
+    /// Returns the postings list of all series.
+    pub(crate) fn all(&self) -> &Postings {
+        &self.all
     }
 
     /// Returns the ID of a label pair, if a series has it.
@@ -257,10 +261,11 @@ impl Index {
         self.postings.get(pair as usize)
     }
 
-    /// Returns the series count and memory usage of each value of a label, sorted by value.
-    pub(crate) fn usage(&self, name: &str) -> impl Iterator<Item = Usage<'_>> {
-        self.names.get(name).into_iter().flatten().filter_map(|(value, id)| {
-            let postings = self.postings.get(*id as usize)?;
+    /// Returns the series count and memory usage of each value of a label that is greater than
+    /// `after`, sorted by value.
+    pub(crate) fn usage(&self, name: &str, after: &str) -> impl Iterator<Item = Usage<'_>> {
+        self.values(name, after).filter_map(|(value, id)| {
+            let postings = self.postings.get(id as usize)?;
             let series = postings.len();
             let refers = postings.memory() + series * size_of::<PairId>();
             let memory = text_memory(value) + size_of::<Pair>() + refers;
@@ -274,80 +279,6 @@ impl Index {
         Ranks::new(self.dictionary.len(), names)
     }
 
-    /// Returns the sorted references of the series that match all matchers. `pairs` looks up the
-    /// label pairs of a reference.
-    ///
-    /// The result may include the references of removed series that are not purged yet.
-    pub(crate) fn select(
-        &self,
-        matchers: &[Matcher],
-        pairs: impl Fn(u64) -> Option<Pairs>,
-    ) -> Vec<u64> {
-        // Intersect the postings of the matchers that do not match the empty string, smallest
-        // first.
-        let narrowing = matchers.iter().filter(|m| !m.matches_empty());
-        let mut candidates: Vec<MatcherPostings<'_>> =
-            narrowing.map(|m| self.matching(m)).collect();
-        // A matcher that all series satisfy removes none.
-        candidates.retain(|f| f.size < self.all.len());
-        candidates.sort_by_key(|f| f.size);
-        let mut narrow = candidates.into_iter();
-        let mut refs = match narrow.next() {
-            Some(first) => first.union(),
-            None => self.all.iter().collect(),
-        };
-        for next in narrow {
-            next.filter(&mut refs, true, &pairs);
-        }
-        // Matchers that match the empty string remove the series whose value does not match.
-        for matcher in matchers.iter().filter(|m| m.matches_empty()) {
-            let Some(values) = self.names.get(matcher.name()) else { continue };
-            if values.len() <= refs.len() {
-                let rejected = values.iter().filter(|(value, _)| !matcher.matches(value));
-                self.postings_of(rejected.map(|(_, id)| *id).collect())
-                    .filter(&mut refs, false, &pairs);
-                continue;
-            }
-            let mut verdicts: HashMap<PairId, bool> = HashMap::new();
-            let accepts = |id: &PairId| {
-                let Some(pair) = self.dictionary.get(*id) else { return true };
-                *pair.name != *matcher.name() || matcher.matches(&pair.value)
-            };
-            refs.retain(|r| {
-                let Some(pairs) = pairs(*r) else { return false };
-                pairs.iter().all(|id| *verdicts.entry(*id).or_insert_with(|| accepts(id)))
-            });
-        }
-        refs
-    }
-
-    /// Returns the postings of all label values that match `matcher`.
-    fn matching(&self, matcher: &Matcher) -> MatcherPostings<'_> {
-        let Some(values) = self.names.get(matcher.name()) else {
-            return MatcherPostings::default();
-        };
-        let ids: Vec<PairId> = match matcher.set_matches() {
-            Some(set) => {
-                let mut set: Vec<&str> = set.iter().map(String::as_str).collect();
-                set.sort_unstable();
-                set.dedup();
-                set.into_iter().filter_map(|v| values.get(v).copied()).collect()
-            }
-            None => {
-                let matched = values.iter().filter(|(v, _)| matcher.matches(v));
-                matched.map(|(_, id)| *id).collect()
-            }
-        };
-        self.postings_of(ids)
-    }
-
-    fn postings_of(&self, ids: Vec<PairId>) -> MatcherPostings<'_> {
-        let lists: Vec<&Postings> =
-            ids.iter().filter_map(|id| self.postings.get(*id as usize)).collect();
-        let size = lists.iter().map(|l| l.len()).sum();
-        MatcherPostings { ids, lists, size }
-    }
-
     /// Returns the index's memory usage in bytes, including postings.
     pub(crate) fn memory(&self) -> usize {
         self.texts + self.lists + self.all.memory()
@@ -356,7 +287,7 @@ impl Index {
 
 /// Usage statistics of one label value.
 pub(crate) struct Usage<'a> {
-    pub(crate) value: &'a str,
+    pub(crate) value: &'a Arc<str>,
     /// Number of series with this value.
     pub(crate) series: usize,
     /// Memory used by the value and the references to it, in bytes.
@@ -364,12 +295,11 @@ pub(crate) struct Usage<'a> {
 }
 
 /// Returns the map entries with keys greater than `after`.
-fn entries_after<'a, V>(
+pub(crate) fn entries_after<'a, V>(
     map: &'a BTreeMap<Arc<str>, V>,
     after: &str,
-) -> impl Iterator<Item = (&'a str, &'a V)> + use<'a, V> {
-    let entries_after = map.range::<str, _>((Bound::Excluded(after), Bound::Unbounded));
-    entries_after.map(|(key, value)| (&**key, value))
+) -> impl Iterator<Item = (&'a Arc<str>, &'a V)> + use<'a, V> {
+    map.range::<str, _>((Bound::Excluded(after), Bound::Unbounded))
 }
 
 /// Returns the memory used by an interned string, including its reference counts and map entry.
@@ -377,57 +307,13 @@ fn text_memory(text: &str) -> usize {
     text.len() + 16 + 24
 }
 
-/// The postings lists of all label values that one matcher matches. The lists are disjoint.
-#[derive(Default)]
-struct MatcherPostings<'a> {
-    ids: Vec<PairId>,
-    lists: Vec<&'a Postings>,
-    size: usize,
-}
-
-impl MatcherPostings<'_> {
-    fn union(&self) -> Vec<u64> {
-        let mut refs = Vec::with_capacity(self.size);
-        refs.extend(self.lists.iter().flat_map(|l| l.iter()));
-        if self.lists.len() > 1 {
-            refs.sort_unstable();
-        }
-        refs
-    }
-
-    /// Keeps the references that are in one of the lists, or in none of them if `is_listed` is false.
-    /// `refs` must be sorted.
-    fn filter(&self, refs: &mut Vec<u64>, is_listed: bool, pairs: impl Fn(u64) -> Option<Pairs>) {
-        if refs.is_empty() {
-            return;
-        }
-        if self.size / PAIR_CHECK_RATIO > refs.len() {
-            let ids: HashSet<PairId> = self.ids.iter().copied().collect();
-            let has_pair = |pairs: Pairs| pairs.iter().any(|id| ids.contains(id));
-            refs.retain(|r| pairs(*r).map(has_pair) == Some(is_listed));
-        } else if let [list] = self.lists[..] {
-            merge_filter(refs, list.iter(), is_listed);
-        } else {
-            merge_filter(refs, self.union().into_iter(), is_listed);
-        }
-    }
-}
-
-/// Keeps the references whose presence in the sorted `list` equals `is_listed`.
-fn merge_filter(refs: &mut Vec<u64>, list: impl Iterator<Item = u64>, is_listed: bool) {
-    let mut list = list.peekable();
-    refs.retain(|r| {
-        while list.next_if(|other| other < r).is_some() {}
-        (list.peek() == Some(r)) == is_listed
-    });
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
     use varve_block::block_order;
-    use varve_model::MatchOp;
+
+    use crate::index::dictionary::Pairs;
 
     fn of(pairs: &[(&str, &str)]) -> Labels {
         Labels::from_pairs(pairs.iter().copied()).expect("labels")
@@ -448,9 +334,9 @@ mod tests {
         let before = add(&mut index, 2, &b);
         index.remove(&pairs);
         while index.purge(|reference| reference != 1) {}
-        assert_eq!(index.names("").map(|(name, _)| name).collect::<Vec<_>>(), ["x"]);
-        assert_eq!(index.values("x", "").map(|(value, _)| value).collect::<Vec<_>>(), ["2"]);
-        assert_eq!(index.select(&[], |_| None), [2]);
+        assert_eq!(index.names("").map(|(name, _)| &**name).collect::<Vec<_>>(), ["x"]);
+        assert_eq!(index.values("x", "").map(|(value, _)| &**value).collect::<Vec<_>>(), ["2"]);
+        assert_eq!(index.all().iter().collect::<Vec<_>>(), [2]);
         // The IDs of removed pairs are reused.
         let pairs = add(&mut index, 3, &a);
         assert!(pairs.iter().all(|id| *id < 3), "{pairs:?}");
@@ -462,28 +348,6 @@ mod tests {
         assert_eq!((index.texts, index.memory() - empty), (0, 0));
     }
 
-    fn matchers() -> impl Strategy<Value = Vec<Matcher>> {
-        let op = prop_oneof![
-            Just(MatchOp::Equal),
-            Just(MatchOp::NotEqual),
-            Just(MatchOp::Regex),
-            Just(MatchOp::NotRegex)
-        ];
-        let value = prop_oneof![
-            Just(""),
-            Just("1"),
-            Just("2"),
-            Just("1|2"),
-            Just("|1"),
-            Just(".+"),
-            Just(".*"),
-            Just("[12]")
-        ];
-        let one = (op, "[abc]", value)
-            .prop_map(|(op, name, value)| Matcher::new(op, &name, value).expect("matcher"));
-        proptest::collection::vec(one, 0..4)
-    }
-
     fn filled(series: &[Labels]) -> (Index, Vec<Pairs>) {
         let mut index = Index::default();
         let pairs = series.iter().zip(0u64..).map(|(l, i)| add(&mut index, i, l)).collect();
@@ -491,22 +355,6 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn select_matches_a_linear_scan(
-            series in proptest::collection::vec(proptest::collection::btree_map("[abc]", "[0123]", 0..4), 0..60),
-            matchers in matchers(),
-        ) {
-            let series: Vec<Labels> =
-                series.iter().map(|p| Labels::from_pairs(p.iter()).expect("labels")).collect();
-            let (index, pairs) = filled(&series);
-            let expected: Vec<u64> = (0..series.len())
-                .filter(|i| matchers.iter().all(|m| m.matches(series[*i].get(m.name()))))
-                .map(|i| i as u64)
-                .collect();
-            let of = |r: u64| pairs.get(r as usize).cloned();
-            prop_assert_eq!(index.select(&matchers, of), expected);
-        }
-
         #[test]
         fn label_pair_ranks_preserve_label_set_order(
             series in proptest::collection::vec(

@@ -27,8 +27,8 @@ use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use varve_disk::Disk;
 use varve_model::{HashRange, Labels, Matcher, PageBuilder, TenantId, TimeRange};
-use varve_runtime::Clock;
 use varve_runtime::memory::Lease;
+use varve_runtime::{Clock, Interrupt};
 use varve_wal::{EntryKind, PartitionLog};
 use varve_wire::v1::Cardinality;
 
@@ -43,6 +43,7 @@ use crate::read::cardinality;
 use crate::read::label_lookup;
 use crate::read::select::Selection;
 use crate::read::stats::PartitionStats;
+use crate::read::tenant_reader::TenantReader;
 use crate::seal::{self, LoadedSeal, Sealer};
 use crate::state::decoded_batches::DecodedBatches;
 use crate::state::entry::ConfigEntry;
@@ -245,7 +246,8 @@ impl Partition {
 
     /// Returns the matching series. Their chunks may extend beyond `range`.
     pub fn select(&self, tenant: &TenantId, matchers: &[Matcher], range: TimeRange) -> HeadRead {
-        self.find(tenant, matchers, HashRange::ALL).snapshot(range, 0)
+        let selection = self.find(tenant, matchers, HashRange::ALL, &Interrupt::default());
+        selection.expect("nothing triggers the interrupt").snapshot(range, 0)
     }
 
     /// Returns the series with the given label sets. Their chunks may extend beyond `range`.
@@ -255,8 +257,21 @@ impl Partition {
 
     /// Finds the matching series in `hashes`, so that the caller can reserve memory for their
     /// snapshot. Takes constant time if the partition has no series of the tenant in that range.
-    pub fn find(&self, tenant: &TenantId, matchers: &[Matcher], hashes: HashRange) -> Selection {
-        Selection::new(&self.inner.shared, tenant, matchers, hashes)
+    ///
+    /// # Errors
+    /// Fails soon after `interrupt` is triggered.
+    pub fn find(
+        &self,
+        tenant: &TenantId,
+        matchers: &[Matcher],
+        hashes: HashRange,
+        interrupt: &Interrupt,
+    ) -> Result<Selection> {
+        Selection::new(&self.inner.shared, tenant, matchers, hashes, interrupt)
+    }
+
+    fn reader<'a>(&'a self, tenant: &'a TenantId, interrupt: &'a Interrupt) -> TenantReader<'a> {
+        TenantReader::new(&self.inner.shared.state, tenant, interrupt)
     }
 
     /// Returns a hash range that contains all of a tenant's series in this partition, or `None` if
@@ -267,34 +282,46 @@ impl Partition {
 
     /// Returns the label sets of the matching series in `hashes` that have samples in `range`. The
     /// iterator yields them in slices, in no particular order.
+    ///
+    /// # Errors
+    /// Fails soon after `interrupt` is triggered.
     pub fn series(
         &self,
         tenant: &TenantId,
         matchers: &[Matcher],
         range: TimeRange,
         hashes: HashRange,
-    ) -> LabelSets {
-        LabelSets::new(Arc::clone(&self.inner.shared), tenant, matchers, range, hashes)
+        interrupt: &Interrupt,
+    ) -> Result<LabelSets> {
+        let references = self.reader(tenant, interrupt).select(matchers, hashes)?;
+        Ok(LabelSets::new(Arc::clone(&self.inner.shared), tenant, references, range))
     }
 
     /// Adds the label names of the matching series to `page`.
     ///
     /// Returns the highest catalog version that contains samples that the head has dropped. See
     /// [`HeadRead::released_at`].
+    ///
+    /// # Errors
+    /// Fails soon after `interrupt` is triggered.
     pub fn label_names(
         &self,
         tenant: &TenantId,
         matchers: &[Matcher],
         range: TimeRange,
         page: &mut PageBuilder,
-    ) -> u64 {
-        label_lookup::list(&self.inner.shared, tenant, (None, matchers), range, page)
+        interrupt: &Interrupt,
+    ) -> Result<u64> {
+        label_lookup::list(&self.inner.shared, tenant, (None, matchers), range, page, interrupt)
     }
 
     /// Adds the values of label `name` in the matching series to `page`.
     ///
     /// Returns the highest catalog version that contains samples that the head has dropped. See
     /// [`HeadRead::released_at`].
+    ///
+    /// # Errors
+    /// Fails soon after `interrupt` is triggered.
     pub fn label_values(
         &self,
         tenant: &TenantId,
@@ -302,8 +329,16 @@ impl Partition {
         matchers: &[Matcher],
         range: TimeRange,
         page: &mut PageBuilder,
-    ) -> u64 {
-        label_lookup::list(&self.inner.shared, tenant, (Some(name), matchers), range, page)
+        interrupt: &Interrupt,
+    ) -> Result<u64> {
+        label_lookup::list(
+            &self.inner.shared,
+            tenant,
+            (Some(name), matchers),
+            range,
+            page,
+            interrupt,
+        )
     }
 
     /// Returns the exemplars in `range` of series that match any selector, sorted by labels. This
@@ -311,15 +346,16 @@ impl Partition {
     ///
     /// # Errors
     /// `TooManyExemplars` if `memory` cannot grow by the size of the result and of its response.
+    /// Also fails soon after `interrupt` is triggered.
     pub fn exemplars(
         &self,
         tenant: &TenantId,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
         memory: &Lease,
+        interrupt: &Interrupt,
     ) -> Result<HeadResult<SeriesExemplars>> {
-        let read = self.inner.shared.state.read().exemplars(tenant, selectors, range);
-        read.decode(memory)
+        self.reader(tenant, interrupt).exemplars(selectors, range, memory)
     }
 
     /// Returns metric metadata sorted by family, optionally only for `metric`. Returns at most
@@ -330,7 +366,8 @@ impl Partition {
         metric: Option<&str>,
         limit: usize,
     ) -> HeadResult<FamilyMetadata> {
-        self.inner.shared.state.read().metadata(tenant, metric, limit)
+        let limit = if limit == 0 { usize::MAX } else { limit };
+        crate::read::metadata(&self.inner.shared.state, tenant, metric, limit)
     }
 
     /// Removes all metric metadata of a tenant. The next seal removes it from the disk.
@@ -349,8 +386,16 @@ impl Partition {
     }
 
     /// Returns a tenant's cardinality statistics, with at most `limit` entries per list.
-    pub fn cardinality(&self, tenant: &TenantId, limit: usize) -> Cardinality {
-        cardinality::count(&self.inner.shared.state, tenant, limit)
+    ///
+    /// # Errors
+    /// Fails soon after `interrupt` is triggered.
+    pub fn cardinality(
+        &self,
+        tenant: &TenantId,
+        limit: usize,
+        interrupt: &Interrupt,
+    ) -> Result<Cardinality> {
+        cardinality::count(&mut self.reader(tenant, interrupt), limit)
     }
 
     /// Counts the active series of each tenant that has at least `min_series` series. A series is active

@@ -2,16 +2,18 @@
 //! values.
 //!
 //! The statistics are computed in small steps, so that writers are not blocked. Each step holds the
-//! state lock for one label or a few series. Only label names and the top entries are copied from
-//! the index.
+//! state lock for a few label values or series. Only the top entries are copied from the index.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
+use std::sync::Arc;
 
 use parking_lot::RwLock;
 use varve_model::{METRIC_NAME, TenantId};
 use varve_wire::v1::{Cardinality, NamedCount};
 
+use crate::Result;
+use crate::read::tenant_reader::{ITEMS_PER_READ, TenantReader};
 use crate::series::map::PAGES_PER_LOCK;
 use crate::state::State;
 
@@ -45,48 +47,53 @@ impl TopK {
 }
 
 /// Computes a tenant's cardinality statistics, with at most `limit` entries per list.
-pub(crate) fn count(state: &RwLock<State>, tenant: &TenantId, limit: usize) -> Cardinality {
+pub(crate) fn count(reader: &mut TenantReader<'_>, limit: usize) -> Result<Cardinality> {
     let mut out = Cardinality::default();
     let [mut metrics, mut values, mut memory, mut pairs] = [(); 4].map(|()| TopK::new(limit));
-    let (names, pages) = {
-        let state = state.read();
-        let Some(tenant) = state.tenants.get(tenant) else { return out };
-        out.series = tenant.series.len() as u64;
-        let names: Vec<String> = tenant.index.names("").map(|(name, _)| name.to_owned()).collect();
-        (names, tenant.series.pages())
-    };
-    for name in names {
-        let state = state.read();
-        let Some(tenant) = state.tenants.get(tenant) else { continue };
-        let (mut distinct, mut bytes) = (0, 0);
-        for usage in tenant.index.usage(&name) {
-            distinct += 1;
-            bytes += usage.memory as u64;
-            pairs.add(usage.series as u64, || format!("{name}={}", usage.value));
-            if name == METRIC_NAME {
-                metrics.add(usage.series as u64, || usage.value.to_owned());
-            }
+    let (series, pages) = reader.read(|_, t, _| (t.series.len() as u64, t.series.pages()))?;
+    out.series = series;
+    let mut name: Arc<str> = Arc::default();
+    while let Some(next) =
+        reader.read(|_, t, _| t.index.names(&name).next().map(|(next, _)| Arc::clone(next)))?
+    {
+        name = next;
+        let (mut distinct, mut bytes, mut cursor) = (0, 0, Some(Arc::<str>::default()));
+        while let Some(after) = cursor {
+            cursor = reader.read(|_, tenant, _| {
+                let mut last = None;
+                for usage in tenant.index.usage(&name, &after).take(ITEMS_PER_READ) {
+                    distinct += 1;
+                    bytes += usage.memory as u64;
+                    pairs.add(usage.series as u64, || format!("{name}={}", usage.value));
+                    if *name == *METRIC_NAME {
+                        metrics.add(usage.series as u64, || usage.value.to_string());
+                    }
+                    last = Some(usage.value);
+                }
+                last.cloned()
+            })?;
         }
         out.label_pairs += distinct;
-        values.add(distinct, || name.clone());
-        memory.add(bytes, || name.clone());
+        values.add(distinct, || name.to_string());
+        memory.add(bytes, || name.to_string());
     }
     for pages in pages.chunks(PAGES_PER_LOCK) {
-        let state = state.read();
-        let Some(tenant) = state.tenants.get(tenant) else { continue };
-        for (first, last) in
-            tenant.series.in_pages(pages).flat_map(|s| s.sample_spans(&state.files))
-        {
-            out.chunks += 1;
-            out.min_time = Some(out.min_time.map_or(first, |min| min.min(first)));
-            out.max_time = out.max_time.max(Some(last));
-        }
+        reader.read(|state, tenant, _| {
+            for (first, last) in
+                tenant.series.in_pages(pages).flat_map(|s| s.sample_spans(&state.files))
+            {
+                out.chunks += 1;
+                out.min_time = Some(out.min_time.map_or(first, |min| min.min(first)));
+                out.max_time = out.max_time.max(Some(last));
+            }
+        })?;
     }
+    reader.unlock();
     out.series_by_metric = metrics.finish();
     out.values_by_label = values.finish();
     out.memory_by_label = memory.finish();
     out.series_by_pair = pairs.finish();
-    out
+    Ok(out)
 }
 
 /// Counts the active series of each tenant that has at least `min_series` series. A series is active if

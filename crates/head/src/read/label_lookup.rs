@@ -13,11 +13,14 @@ use std::sync::Arc;
 
 use hashbrown::HashSet;
 use varve_model::{HashRange, Matcher, PageBuilder, TenantId, TimeRange};
+use varve_runtime::Interrupt;
 
+use crate::Result;
 use crate::index::dictionary::{Dictionary, PairId};
 use crate::partition::task::Shared;
 use crate::read::label_sets::LabelSets;
 use crate::read::overlaps;
+use crate::read::tenant_reader::TenantReader;
 use crate::series::Series;
 use crate::state::State;
 use crate::state::tenant::Tenant;
@@ -38,15 +41,18 @@ pub(crate) fn list(
     (name, matchers): (Option<&str>, &[Matcher]),
     range: TimeRange,
     page: &mut PageBuilder,
-) -> u64 {
+    interrupt: &Interrupt,
+) -> Result<u64> {
     if matchers.is_empty() {
         let state = &*shared.state.read();
-        let Some(tenant) = state.tenants.get(tenant) else { return 0 };
+        let Some(tenant) = state.tenants.get(tenant) else { return Ok(0) };
         if (Lookup { state, tenant, range, misses: MAX_MISSES }).list(name, page).is_some() {
-            return tenant.released_at;
+            return Ok(tenant.released_at);
         }
     }
-    let mut slices = LabelSets::new(Arc::clone(shared), tenant, matchers, range, HashRange::ALL);
+    let references =
+        TenantReader::new(&shared.state, tenant, interrupt).select(matchers, HashRange::ALL)?;
+    let mut slices = LabelSets::new(Arc::clone(shared), tenant, references, range);
     let mut slice = || {
         // The lock is released between slices, and a pair ID can then be reused for another pair. Each
         // slice therefore has its own set of seen IDs.
@@ -58,7 +64,10 @@ pub(crate) fn list(
             }
         })
     };
-    std::iter::from_fn(&mut slice).max().unwrap_or(0)
+    std::iter::from_fn(&mut slice).try_fold(0, |highest, released_at| {
+        interrupt.check()?;
+        Ok(released_at.max(highest))
+    })
 }
 
 /// Adds the values of one label. Usually reads one pair ID of each series.

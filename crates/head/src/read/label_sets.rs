@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use varve_model::{HashRange, Labels, Matcher, TenantId, TimeRange};
+use varve_model::{Labels, TenantId, TimeRange};
 
 use crate::HeadResult;
 use crate::index::dictionary::{Dictionary, Pairs};
@@ -38,18 +38,13 @@ pub struct LabelSets {
 }
 
 impl LabelSets {
+    /// Creates an iterator over the series with the given sorted references.
     pub(crate) fn new(
         shared: Arc<Shared>,
         tenant: &TenantId,
-        matchers: &[Matcher],
+        references: Vec<u64>,
         range: TimeRange,
-        hashes: HashRange,
     ) -> Self {
-        let references = {
-            let state = shared.state.read();
-            let tenant = state.tenants.get(tenant);
-            tenant.map(|t| t.select(matchers, hashes)).unwrap_or_default()
-        };
         let (tenant, unreturned) = (tenant.clone(), Default::default());
         Self { shared, tenant, range, references, done: None, unreturned, released_at: 0 }
     }

@@ -5,12 +5,14 @@ pub(crate) mod cut;
 pub(crate) mod disk_use;
 pub(crate) mod label_lookup;
 pub(crate) mod label_sets;
+pub(crate) mod matching;
 pub(crate) mod select;
 pub(crate) mod stats;
+pub(crate) mod tenant_reader;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use parking_lot::RwLock;
 use varve_model::{
     Exemplar, HashRange, Labels, Matcher, Metadata, TenantId, TimeRange, window_end,
 };
@@ -19,15 +21,20 @@ use varve_runtime::memory::Lease;
 use crate::chunk::Chunk;
 use crate::chunk::kind::Kind;
 use crate::index::dictionary::{Dictionary, Pairs};
+use crate::index::entries_after;
+use crate::read::tenant_reader::{ITEMS_PER_READ, TenantReader};
 use crate::series::Series;
 use crate::series::buffer::Buffer;
 use crate::series::exemplars::{self, ExemplarBuffer};
 use crate::state::State;
+use crate::state::tenant::Tenant;
 use crate::state::windows::CutVisibility;
 use crate::{HeadError, Result};
 
 /// Copies of a result that exist while it is sent: decoded, as a message, and encoded.
 const RESULT_COPIES: u64 = 3;
+/// Number of series whose exemplars are copied per lock acquisition.
+const SERIES_PER_EXEMPLAR_READ: usize = 8 * ITEMS_PER_READ;
 
 /// The result of a head read: the requested values, and the catalog version needed to read any
 /// samples that the head has already dropped.
@@ -90,60 +97,98 @@ pub(crate) fn overlaps(state: &State, series: &Series, range: &TimeRange) -> boo
         || series.spans(&state.files).any(samples)
 }
 
-impl State {
-    /// Takes a snapshot of the exemplars of matching series without decoding them.
+impl TenantReader<'_> {
+    /// Returns the exemplars in `range` of the series that match any selector, sorted by labels.
     pub(crate) fn exemplars(
-        &self,
-        tenant: &TenantId,
+        &mut self,
         selectors: &[Vec<Matcher>],
         range: TimeRange,
+        memory: &Lease,
+    ) -> Result<HeadResult<SeriesExemplars>> {
+        let mut references = Vec::new();
+        for matchers in selectors {
+            references.append(&mut self.select(matchers, HashRange::ALL)?);
+            self.unlock_for(references.len());
+            // The stable sort only merges the two runs.
+            references.sort();
+            references.dedup();
+        }
+        let (id, mut values) = (self.id, Vec::new());
+        for references in references.chunks(SERIES_PER_EXEMPLAR_READ) {
+            let read = self.read(|state, tenant, _| {
+                Some(state.exemplars(tenant, state.windows.in_blocks(id, 0), references, range))
+            })?;
+            self.unlock();
+            read.map_or(Ok(()), |read| read.decode(memory, &mut values))?;
+        }
+        let released_at = self.read(|_, tenant, _| tenant.released_at)?;
+        self.unlock();
+        values.sort_unstable_by(|a, b| a.labels.cmp(&b.labels));
+        Ok(HeadResult { released_at, values })
+    }
+}
+
+impl State {
+    /// Takes a snapshot of the exemplars of some series without decoding them.
+    fn exemplars(
+        &self,
+        tenant: &Tenant,
+        released: CutVisibility,
+        references: &[u64],
+        range: TimeRange,
     ) -> ExemplarRead {
-        let released = self.windows.in_blocks(tenant, 0);
-        let Some(tenant) = self.tenants.get(tenant) else {
-            let (series, dictionary) = Default::default();
-            return ExemplarRead { released_at: 0, released, range, series, dictionary };
-        };
-        let select = |matchers: &Vec<Matcher>| tenant.select(matchers, HashRange::ALL);
-        let references: BTreeSet<u64> = selectors.iter().flat_map(select).collect();
         let is_selected = |c: &Chunk| {
             c.kind == Kind::Exemplar
                 && c.overlaps(&range)
                 && !released.has(c.window(), c.last_index)
         };
-        let series = references.iter().filter_map(|reference| tenant.series.get(*reference));
-        let series = series
+        let series = tenant
+            .series
+            .get_all(references)
             .map(|s| (s, s.closed(&self.files).filter(is_selected).collect::<Vec<_>>()))
             .filter(|(s, chunks)| s.exemplars().is_some() || !chunks.is_empty())
             .map(|(s, chunks)| (s.record.pairs(), chunks, s.exemplars().cloned()));
         let (series, dictionary) = (series.collect(), tenant.index.dictionary().clone());
-        ExemplarRead { released_at: tenant.released_at, released, range, series, dictionary }
+        ExemplarRead { released, range, series, dictionary }
     }
+}
 
-    pub(crate) fn metadata(
-        &self,
-        tenant: &TenantId,
-        metric: Option<&str>,
-        limit: usize,
-    ) -> HeadResult<FamilyMetadata> {
-        let Some(tenant) = self.tenants.get(tenant) else { return HeadResult::default() };
-        let families =
-            tenant.metadata.iter().filter(|(name, _)| metric.is_none_or(|m| m == &***name));
-        let limit = if limit == 0 { usize::MAX } else { limit };
-        let values = families
-            .take(limit)
-            .flat_map(|(name, texts)| {
-                let of =
-                    |m: &Metadata| FamilyMetadata { metric: name.to_string(), metadata: m.clone() };
-                texts.iter().map(of)
-            })
-            .collect();
-        HeadResult { released_at: tenant.released_at, values }
+/// Returns the metadata of at most `limit` families, optionally only of `metric`. Holds the lock for a
+/// few families at a time.
+pub(crate) fn metadata(
+    state: &RwLock<State>,
+    tenant: &TenantId,
+    metric: Option<&str>,
+    mut limit: usize,
+) -> HeadResult<FamilyMetadata> {
+    let (mut result, mut after) = (HeadResult::default(), None::<Arc<str>>);
+    loop {
+        let state = state.read();
+        let Some(Tenant { metadata, released_at, .. }) = state.tenants.get(tenant) else {
+            return result;
+        };
+        let count = limit.min(ITEMS_PER_READ);
+        let families: Vec<_> = match (metric, &after) {
+            (Some(metric), _) => metadata.get_key_value(metric).into_iter().collect(),
+            (None, Some(after)) => entries_after(metadata, after).take(count).collect(),
+            (None, None) => metadata.iter().take(count).collect(),
+        };
+        for (name, texts) in &families {
+            let of =
+                |m: &Metadata| FamilyMetadata { metric: name.to_string(), metadata: m.clone() };
+            result.values.extend(texts.iter().map(of));
+        }
+        result.released_at = *released_at;
+        if families.len() < ITEMS_PER_READ {
+            return result;
+        }
+        limit -= count;
+        after = families.last().map(|(name, _)| Arc::clone(name));
     }
 }
 
 /// A snapshot of undecoded exemplars.
-pub(crate) struct ExemplarRead {
-    released_at: u64,
+struct ExemplarRead {
     /// The released cuts. Buffers may still hold their exemplars.
     released: CutVisibility,
     range: TimeRange,
@@ -152,9 +197,8 @@ pub(crate) struct ExemplarRead {
 }
 
 impl ExemplarRead {
-    /// Decodes the exemplars. Call this without holding the state lock.
-    pub(crate) fn decode(self, memory: &Lease) -> Result<HeadResult<SeriesExemplars>> {
-        let mut values = Vec::new();
+    /// Decodes the exemplars and appends them to `values`. Call this without holding the state lock.
+    fn decode(self, memory: &Lease, values: &mut Vec<SeriesExemplars>) -> Result<()> {
         for (pairs, chunks, buffer) in self.series {
             let labels = self.dictionary.labels(&pairs);
             let mut exemplars: Vec<Exemplar> = Vec::new();
@@ -175,7 +219,6 @@ impl ExemplarRead {
                 values.push(SeriesExemplars { labels, exemplars });
             }
         }
-        values.sort_unstable_by(|a, b| a.labels.cmp(&b.labels));
-        Ok(HeadResult { released_at: self.released_at, values })
+        Ok(())
     }
 }

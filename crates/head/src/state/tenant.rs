@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use varve_block::SourceId;
-use varve_model::{HashRange, Labels, MAX_METADATA, Matcher, Metadata, WINDOW_MS};
+use varve_model::{HashRange, Labels, MAX_METADATA, Metadata, WINDOW_MS};
 
 use crate::activity::counts::{ActiveCounts, RemovedSeries};
 use crate::activity::page::{INACTIVE, age_at};
@@ -29,8 +29,6 @@ pub(crate) const DEFAULT_OUT_OF_ORDER: i64 = WINDOW_MS;
 const MAX_RELEASED_CUTS: usize = 16;
 /// Maximum number of metric families whose metadata is stored.
 const MAX_FAMILIES: usize = 100_000;
-/// Number of series whose hashes a select loads at a time.
-const FILTER_GROUP_SERIES: usize = 256;
 
 /// One tenant's series and their index.
 #[derive(Debug)]
@@ -163,28 +161,6 @@ impl Tenant {
     /// Returns a hash range that contains all series, or `None` if there are no series.
     pub(crate) fn hash_range(&self) -> Option<HashRange> {
         self.hash_counts.covering()
-    }
-
-    /// Returns the sorted references of the series in `hashes` that match all matchers.
-    pub(crate) fn select(&self, matchers: &[Matcher], hashes: HashRange) -> Vec<u64> {
-        if self.hash_counts.get(hashes) == 0 {
-            return Vec::new();
-        }
-        let references = self.index.select(matchers, |r| Some(self.series.get(r)?.record.pairs()));
-        if hashes == HashRange::ALL {
-            return references;
-        }
-        let (mut inside, mut group) = (Vec::new(), Vec::new());
-        for references in references.chunks(FILTER_GROUP_SERIES) {
-            // No branch depends on these loads, so their cache misses overlap.
-            group.extend(
-                self.series.get_all(references).map(|series| (series, series.first_hash())),
-            );
-            let matching = group.drain(..).filter(|(_, hash)| hashes.contains(*hash));
-            inside.extend(matching.map(|(series, _)| series.reference));
-        }
-        inside.shrink_to_fit();
-        inside
     }
 
     /// Returns the labels of a series, or empty labels if it does not exist.

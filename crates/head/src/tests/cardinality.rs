@@ -17,7 +17,10 @@ fn batch(pairs: &[(&str, &str)], times: &[i64]) -> WriteBatch {
 async fn cardinality_counts_series_by_metric_label_and_pair() {
     let fixture = Fixture::new(11).await;
     let id = tenant("t");
-    assert_eq!(fixture.partition.cardinality(&id, 10), Cardinality::default());
+    assert_eq!(
+        fixture.partition.cardinality(&id, 10, &Default::default()).unwrap(),
+        Cardinality::default()
+    );
     for i in 0..100 {
         let (name, pod) = (if i < 70 { "up" } else { "down" }, format!("pod-{i}"));
         let labels = [("__name__", name), ("job", "test"), ("pod", &*pod)];
@@ -28,7 +31,7 @@ async fn cardinality_counts_series_by_metric_label_and_pair() {
         if sealed {
             fixture.partition.seal().await.unwrap();
         }
-        let all = fixture.partition.cardinality(&id, 2);
+        let all = fixture.partition.cardinality(&id, 2, &Default::default()).unwrap();
         let counts = |list: &[NamedCount]| {
             list.iter().map(|n| format!("{} {}", n.name, n.count)).collect::<Vec<_>>()
         };

@@ -158,7 +158,7 @@ async fn exemplars_are_stored_only_from_the_elected_server() {
     }
     let result = fixture
         .partition
-        .exemplars(&tenant("t"), &[Vec::new()], TimeRange::ALL, &unlimited())
+        .exemplars(&tenant("t"), &[Vec::new()], TimeRange::ALL, &unlimited(), &Default::default())
         .unwrap();
     let ids = result.values[0].exemplars.iter().map(|e| e.labels.get("trace_id").to_owned());
     assert_eq!(ids.collect::<Vec<_>>(), ["a0", "a15", "a30", "a45", "a60"]);

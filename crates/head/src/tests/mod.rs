@@ -16,6 +16,7 @@ mod ha_markers;
 mod ha_random;
 mod harness;
 mod index_file;
+mod matching;
 mod memory_admission;
 mod model;
 mod moved_series;

@@ -264,15 +264,21 @@ pub(super) fn check(partition: &Partition, model: &Model) {
                     let in_shard = |l: &Labels| is_selected(l) && hashes.contains(l.hash64());
                     let expected = model.read(id, in_shard, range.start, range.end);
                     let expected: Vec<String> = expected.into_keys().collect();
-                    let series = partition.series(id, matchers, range, hashes);
+                    let series =
+                        partition.series(id, matchers, range, hashes, &Default::default()).unwrap();
                     assert_eq!(sorted(series.flat_map(|some| some.values)), expected, "{hashes}");
-                    let read = partition.find(id, matchers, hashes).snapshot(range, 0);
+                    let read = partition
+                        .find(id, matchers, hashes, &Default::default())
+                        .unwrap()
+                        .snapshot(range, 0);
                     assert_eq!(read.released_at, model.released_at(id));
                     assert_eq!(sorted(read.map(|s| s.unwrap().labels)), expected, "{hashes}");
                 }
             }
         }
-        let actual = partition.exemplars(id, &[Vec::new()], TimeRange::ALL, &unlimited()).unwrap();
+        let actual = partition
+            .exemplars(id, &[Vec::new()], TimeRange::ALL, &unlimited(), &Default::default())
+            .unwrap();
         let times = |s: &crate::SeriesExemplars| s.exemplars.iter().map(|e| e.timestamp).collect();
         let actual: BTreeMap<String, Vec<i64>> =
             actual.values.iter().map(|s| (s.labels.to_string(), times(s))).collect();

@@ -189,8 +189,11 @@ async fn shipped_cut_is_released_after_its_retention() {
     // version has in blocks.
     for sealed in [false, true] {
         let times = |version| -> Vec<Vec<i64>> {
-            let read =
-                fixture.partition.find(&id, &[], HashRange::ALL).snapshot(TimeRange::ALL, version);
+            let read = fixture
+                .partition
+                .find(&id, &[], HashRange::ALL, &Default::default())
+                .unwrap()
+                .snapshot(TimeRange::ALL, version);
             assert_eq!(read.len(), read.estimate().series as usize);
             let estimated = read.estimate().samples as usize;
             let read = read.map(|s| s.unwrap().decode(TimeRange::ALL).unwrap().0.times);
@@ -200,7 +203,8 @@ async fn shipped_cut_is_released_after_its_retention() {
         };
         let other = fixture
             .partition
-            .find(&tenant("other"), &[], HashRange::ALL)
+            .find(&tenant("other"), &[], HashRange::ALL, &Default::default())
+            .unwrap()
             .snapshot(TimeRange::ALL, 42);
         assert!(other.is_empty());
         assert_eq!(times(0).len(), 2, "{sealed}");
@@ -273,8 +277,10 @@ async fn exemplars_and_metadata_survive_seals_and_crashes() {
     let outcome = fixture.append(batch).await;
     assert_eq!(outcome.exemplars, 3);
     for round in 0..3 {
-        let result =
-            fixture.partition.exemplars(&id, &[Vec::new()], TimeRange::ALL, &unlimited()).unwrap();
+        let result = fixture
+            .partition
+            .exemplars(&id, &[Vec::new()], TimeRange::ALL, &unlimited(), &Default::default())
+            .unwrap();
         let times: Vec<i64> = result.values[0].exemplars.iter().map(|e| e.timestamp).collect();
         assert_eq!(times, [T0 + 50, T0 + 60]);
         let result = fixture.partition.metadata(&id, Some("b"), 0);

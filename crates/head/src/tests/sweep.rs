@@ -81,7 +81,7 @@ fn released_series_is_removed_before_the_sweep_reaches_it() {
         assert_eq!(fixture.append(by_reference).await.unknown, [0]);
         assert_eq!(fixture.append(floats("b", &[(T0 + 2, 1.0)])).await.references, [4]);
         seal.finish().await;
-        let cardinality = fixture.partition.cardinality(&id, 10);
+        let cardinality = fixture.partition.cardinality(&id, 10, &Default::default()).unwrap();
         assert_eq!((cardinality.series, cardinality.label_pairs), (1, 2));
     });
 }

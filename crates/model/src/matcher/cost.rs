@@ -61,7 +61,8 @@ pub(super) fn dfa_limit(nfa: usize) -> usize {
 
 /// Returns the memory of a compiled expression whose NFA has at most `nfa` bytes.
 pub(super) fn of_compiled(nfa: usize, capture_groups: usize) -> usize {
-    // There is one NFA for each direction. The lazy DFA rarely fills its cache.
+    // The `regex` crate has one NFA for each direction, and a matcher has one NFA and its search
+    // state. The lazy DFA rarely fills its cache.
     let automata = 2 * nfa + dfa_limit(nfa) / 8;
     match capture_groups {
         0 => automata,

@@ -1,10 +1,19 @@
 //! Expansion of capture group references in replacement templates.
 
-use regex::bytes::{Captures, Match, Regex};
+use regex::bytes::{Captures, Regex};
 
 /// Expands `$1`, `$name`, `${name}` and `$$` in `template`, like Go's `Regexp.Expand`. A name is
 /// the longest run of letters, digits and underscores.
 pub fn expand(template: &str, regex: &Regex, captures: &Captures<'_>) -> String {
+    expand_groups(template, regex, |index| captures.get(index).map(|group| group.as_bytes()))
+}
+
+/// Like [`expand`], but `group` returns the text of the group with an index.
+pub(super) fn expand_groups<'h>(
+    template: &str,
+    regex: &Regex,
+    group: impl Fn(usize) -> Option<&'h [u8]>,
+) -> String {
     let mut out = String::new();
     let mut rest = template;
     while let Some(at) = rest.find('$') {
@@ -27,12 +36,12 @@ pub fn expand(template: &str, regex: &Regex, captures: &Captures<'_>) -> String 
         }
         rest = &body[end + usize::from(braced.is_some())..];
         let digits = name.bytes().all(|b| b.is_ascii_digit());
-        let group = match digits && (name.len() == 1 || !name.starts_with('0')) {
-            true => name.parse::<usize>().ok().and_then(|i| captures.get(i)),
-            false => named_capture(name, regex, captures),
+        let captured = match digits && (name.len() == 1 || !name.starts_with('0')) {
+            true => name.parse::<usize>().ok().and_then(&group),
+            false => groups_named(name, regex).find_map(&group),
         };
         // The input is UTF-8, and groups capture whole characters.
-        let captured = group.and_then(|g| str::from_utf8(g.as_bytes()).ok());
+        let captured = captured.and_then(|bytes| str::from_utf8(bytes).ok());
         out.push_str(captured.unwrap_or_default());
     }
     out + rest
@@ -40,19 +49,23 @@ pub fn expand(template: &str, regex: &Regex, captures: &Captures<'_>) -> String 
 
 /// Returns an upper bound of the length of the result of [`expand`], in bytes.
 pub fn max_expanded_len(template: &str, captures: &Captures<'_>) -> usize {
-    let (references, whole) = (template.matches('$').count(), captures.get(0));
-    references.saturating_mul(whole.map_or(0, |whole| whole.len())).saturating_add(template.len())
+    max_len(template, captures.get(0).map(|whole| whole.as_bytes()))
 }
 
-/// Returns the capture of the first group with this name that took part in the match.
-/// `super::compile_regex` renames such groups to `_name`, `_name[1]` and so on.
-fn named_capture<'h>(name: &str, regex: &Regex, captures: &Captures<'h>) -> Option<Match<'h>> {
-    let has_name = |group: Option<&str>| {
+/// Like [`max_expanded_len`], for the text of the whole match.
+pub(super) fn max_len(template: &str, whole: Option<&[u8]>) -> usize {
+    let references = template.matches('$').count();
+    references.saturating_mul(whole.map_or(0, <[u8]>::len)).saturating_add(template.len())
+}
+
+/// Returns the indexes of the groups with this name. `super::compile_regex` renames such groups to
+/// `_name`, `_name[1]` and so on.
+fn groups_named(name: &str, regex: &Regex) -> impl Iterator<Item = usize> {
+    let has_name = move |group: Option<&str>| {
         let group = group.and_then(|g| g.strip_prefix('_')?.split('[').next());
         group == Some(name)
     };
-    let groups = regex.capture_names().enumerate().filter(|(_, group)| has_name(*group));
-    groups.map(|(i, _)| i).find_map(|i| captures.get(i))
+    regex.capture_names().enumerate().filter(move |(_, group)| has_name(*group)).map(|(i, _)| i)
 }
 
 #[cfg(test)]

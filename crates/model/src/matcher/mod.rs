@@ -4,21 +4,28 @@
 //! the `s` flag set. Lists of literals and prefix, suffix or substring patterns are matched
 //! without the regex engine.
 
+mod automaton;
 mod compiled;
 mod cost;
 mod expand;
 mod re2;
+mod replace;
 mod shape;
 mod stack;
+mod steps;
 
 use std::fmt;
+use std::sync::Arc;
 
+use automaton::Automaton;
 use compiled::Compiled;
 pub use expand::{expand, max_expanded_len};
 use re2::{Captures, Translation};
 use regex::bytes::Regex;
-use shape::Shape;
+pub use replace::Replacer;
+use shape::{Shape, Wildcard};
 use stack::with_stack_for;
+pub(crate) use steps::MAX_STEP_COST;
 
 use crate::{Error, RequestMemory};
 
@@ -53,6 +60,10 @@ impl MatchOp {
     }
 }
 
+/// Maximum number of a selector's matchers that a check uses to skip a block, a page or a deletion.
+/// Such checks are repeated often, and the other matchers only make them more precise.
+pub const MAX_PRUNING_MATCHERS: usize = 32;
+
 /// A condition on the value of one label. An absent label is treated as an empty value.
 #[derive(Clone)]
 pub struct Matcher {
@@ -66,7 +77,7 @@ pub struct Matcher {
 enum MatchStrategy {
     Literal,
     Shape(Shape),
-    Regex(Compiled),
+    Regex(Automaton),
 }
 
 /// An error from compiling a regular expression.
@@ -74,6 +85,12 @@ enum MatchStrategy {
 #[error("error parsing regexp: {reason}")]
 pub struct MatcherError {
     reason: String,
+}
+
+impl MatcherError {
+    fn of(cause: impl fmt::Display) -> Self {
+        Self { reason: cause.to_string() }
+    }
 }
 
 impl From<Error> for MatcherError {
@@ -130,16 +147,20 @@ impl Matcher {
     }
 
     /// Returns whether a label value matches. Pass an empty string for an absent label.
+    ///
+    /// A large pattern and a long value can take minutes. For the matchers of a client, use
+    /// [`Self::all_in_steps`], [`Self::try_all`] or [`Self::may_match`] instead.
     pub fn matches(&self, value: &str) -> bool {
-        let hit = match &self.strategy {
+        self.accepts(match &self.strategy {
             MatchStrategy::Literal => self.value == value,
             MatchStrategy::Shape(shape) => shape.matches(value),
-            MatchStrategy::Regex(compiled) => compiled.regex.is_match(value.as_bytes()),
-        };
-        match self.op {
-            MatchOp::Equal | MatchOp::Regex => hit,
-            MatchOp::NotEqual | MatchOp::NotRegex => !hit,
-        }
+            MatchStrategy::Regex(automaton) => automaton.matches(value),
+        })
+    }
+
+    /// Applies the operator to the result of a comparison with the value or pattern.
+    fn accepts(&self, is_hit: bool) -> bool {
+        is_hit == matches!(self.op, MatchOp::Equal | MatchOp::Regex)
     }
 
     /// Returns the estimated memory of the matcher in bytes, including the parts that it shares.
@@ -147,7 +168,7 @@ impl Matcher {
         let compiled = match &self.strategy {
             MatchStrategy::Literal => 0,
             MatchStrategy::Shape(shape) => shape.memory(),
-            MatchStrategy::Regex(compiled) => compiled.memory(),
+            MatchStrategy::Regex(automaton) => automaton.memory(),
         };
         size_of::<Self>() + self.name.len() + self.value.len() + compiled
     }
@@ -157,13 +178,33 @@ impl Matcher {
         self.matches("")
     }
 
-    /// Returns the complete list of values that this matcher accepts, if the list is known. It is
+    /// Returns the sorted list of all values that this matcher accepts, if the list is known. It is
     /// known for `=` matchers, and for `=~` matchers whose pattern is a set of literals.
     pub fn set_matches(&self) -> Option<&[String]> {
         match (self.op, &self.strategy) {
             (MatchOp::Equal, _) => Some(std::slice::from_ref(&self.value)),
             (MatchOp::Regex, MatchStrategy::Shape(Shape::OneOf(values))) => Some(values),
             _ => None,
+        }
+    }
+
+    /// Returns `false` only if the matcher accepts no value between the inclusive bounds.
+    pub fn may_match_between(&self, min: Option<&[u8]>, max: Option<&[u8]>) -> bool {
+        self.set_matches().is_none_or(|values| {
+            let first = values.partition_point(|value| Some(value.as_bytes()) < min);
+            values.get(first).is_some_and(|value| max.is_none_or(|max| value.as_bytes() <= max))
+        })
+    }
+
+    /// Returns some texts, of which each accepted value starts with at least one. A text may be empty.
+    pub(crate) fn prefixes(&self) -> Vec<&[u8]> {
+        match (self.set_matches(), self.op, &self.strategy) {
+            (Some(values), ..) => values.iter().map(String::as_bytes).collect(),
+            (_, MatchOp::Regex, MatchStrategy::Shape(Shape::Around(Wildcard::None, text, _))) => {
+                vec![text.as_bytes()]
+            }
+            (_, MatchOp::Regex, MatchStrategy::Regex(automaton)) => vec![automaton.prefix()],
+            _ => vec![&[][..]],
         }
     }
 }
@@ -188,8 +229,12 @@ pub fn compile_regex(pattern: &str) -> Result<Regex, MatcherError> {
 /// # Errors
 /// Fails like [`compile_regex`], or if a charge fails.
 pub fn compile_regex_within(pattern: &str, memory: &RequestMemory) -> Result<Regex, MatcherError> {
+    compile_search(&anchored(pattern), memory)
+}
+
+fn anchored(pattern: &str) -> String {
     // Go parses the anchors together with the pattern, so `\Qa` quotes the closing `)$`.
-    compile_search(&format!("^(?s:{pattern})$"), memory)
+    format!("^(?s:{pattern})$")
 }
 
 /// Compiles a Go regular expression without anchors, so that it can match a substring.
@@ -197,10 +242,14 @@ pub fn compile_regex_within(pattern: &str, memory: &RequestMemory) -> Result<Reg
 /// # Errors
 /// Fails in the same cases as [`compile_regex_within`].
 pub fn compile_search(pattern: &str, memory: &RequestMemory) -> Result<Regex, MatcherError> {
-    with_translation(pattern, Captures::Kept, memory, |translation| {
-        let cached = Compiled::cached(&translation.text, memory)?;
-        Ok(cached.map_or_else(|| Compiled::build(&translation, memory), Ok)?.regex)
-    })
+    Ok(compile_shared(pattern, memory)?.engine.clone())
+}
+
+fn compile_shared(
+    pattern: &str,
+    memory: &RequestMemory,
+) -> Result<Arc<Compiled<Regex>>, MatcherError> {
+    with_translation(pattern, Captures::Kept, memory, |text| compiled::regex(&text, memory))
 }
 
 /// Compiles a matcher pattern, bypassing the regex engine for simple shapes.
@@ -209,14 +258,12 @@ fn compile(pattern: &str, memory: &RequestMemory) -> Result<MatchStrategy, Match
         return Ok(MatchStrategy::Shape(shape));
     }
     with_translation(pattern, Captures::Dropped, memory, |translation| {
-        // The anchors differ from those of `compile_regex`, which also caches simple shapes.
-        let text = format!(r"\A(?s:{})\z", translation.text);
-        if let Some(compiled) = Compiled::cached(&text, memory)? {
-            return Ok(MatchStrategy::Regex(compiled));
+        if let Some(automaton) = Automaton::cached(&translation.text, memory)? {
+            return Ok(MatchStrategy::Regex(automaton));
         }
-        let Some(shape) = Shape::from_pattern(&translation.text) else {
-            let anchored = Translation { text, ..translation };
-            return Compiled::build(&anchored, memory).map(MatchStrategy::Regex);
+        let hir = compiled::parse(&format!("(?s:{})", translation.text))?;
+        let Some(shape) = Shape::from_hir(&hir) else {
+            return Automaton::build(&translation, hir, memory).map(MatchStrategy::Regex);
         };
         memory.charge(shape.memory())?;
         Ok(MatchStrategy::Shape(shape))

@@ -94,18 +94,9 @@ impl Shape {
         }
     }
 
-    /// Returns the shape of a pattern in `regex` crate syntax, or `None` if it needs the engine.
-    pub(super) fn from_pattern(pattern: &str) -> Option<Self> {
-        let hir = regex_syntax::ParserBuilder::new()
-            .dot_matches_new_line(true)
-            .nest_limit(super::compiled::NEST_LIMIT)
-            .build()
-            .parse(pattern)
-            .ok()?;
-        if let Some(values) = values(&hir) {
-            return Some(Self::one_of(values));
-        }
-        around(&hir)
+    /// Returns the shape of a parsed pattern, or `None` if it needs the engine.
+    pub(super) fn from_hir(hir: &Hir) -> Option<Self> {
+        values(hir).map(Self::one_of).or_else(|| around(hir))
     }
 
     pub(super) fn matches(&self, value: &str) -> bool {
@@ -123,10 +114,11 @@ impl Shape {
                     (_, Wildcard::None) => value.ends_with(text.as_str()),
                     // Without a literal, the wildcards must count characters rather than bytes.
                     _ if text.is_empty() => value.chars().take(b + a).count() == b + a,
-                    // Search bytes, because the slice may start or end inside a character.
                     _ => {
-                        let inner = &value.as_bytes()[b..value.len() - a];
-                        inner.windows(text.len()).any(|w| w == text.as_bytes())
+                        let mut inner = value.chars();
+                        inner.by_ref().take(b).for_each(drop);
+                        inner.by_ref().rev().take(a).for_each(drop);
+                        inner.as_str().contains(text.as_str())
                     }
                 }
             }

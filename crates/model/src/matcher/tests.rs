@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 
-use super::{MatchOp, MatchStrategy, Matcher, compile_regex, compile_search, re2};
+use super::{MAX_STEP_COST, MatchOp, MatchStrategy, Matcher, compile_regex, compile_search, re2};
 use crate::RequestMemory;
 
 fn regex(pattern: &str) -> Matcher {
@@ -183,6 +183,39 @@ fn translation_time_is_linear_in_pattern_length() {
     }
 }
 
+/// Returns the result of the matchers for one value, and the number of steps.
+fn in_steps(matchers: &[Matcher], value: &str) -> (bool, usize) {
+    let mut steps = 0;
+    let count = |cost| {
+        steps += 1;
+        if cost <= MAX_STEP_COST { Ok(()) } else { Err(cost) }
+    };
+    (Matcher::try_all(matchers, |_| value, count).expect("each step is short"), steps)
+}
+
+#[test]
+fn costly_match_is_divided_into_short_steps() {
+    let (pattern, long) = (r".*a.{50}\bé", "a-".repeat(1000));
+    let negated = [Matcher::new(MatchOp::NotRegex, "l", pattern).expect("valid pattern")];
+    for (end, expected) in [("aé", true), ("é", false), ("aéa", false)] {
+        let value = format!("{long}{end}");
+        let (result, steps) = in_steps(&[regex(".+"), regex(pattern), regex(pattern)], &value);
+        assert_eq!((result, regex(pattern).matches(&value)), (expected, expected), "{end}");
+        assert!(steps > 5, "{steps}");
+        assert_eq!(in_steps(&negated, &value).0, !expected, "{end}");
+        assert!(regex(pattern).may_match(&value));
+    }
+}
+
+#[test]
+fn thousands_of_alternatives_with_wildcards_match() {
+    let sets: Vec<String> = (0..5000_u64).map(|i| format!("{:x}-.*", i * 0x9e37_79b9)).collect();
+    let list = [regex(&sets.join("|"))];
+    for (value, expected) in [("9e3779b9-é", true), ("9e3779b9", false), ("9e3779b8-a", false)] {
+        assert_eq!((list[0].matches(value), in_steps(&list, value).0), (expected, expected));
+    }
+}
+
 proptest! {
     #[test]
     fn arbitrary_patterns_do_not_panic(pattern in "\\PC{0,20}") {
@@ -204,6 +237,14 @@ proptest! {
         {
             for v in &values {
                 prop_assert_eq!(m.matches(v), engine.is_match(v.as_bytes()), "{} on {:?}", pattern, v);
+                if let MatchStrategy::Regex(automaton) = &m.strategy {
+                    let mut search = automaton.search(v);
+                    let result = (0..=v.len()).find_map(|_| search.advance(1));
+                    prop_assert_eq!(result, Some(m.matches(v)), "{} on {:?}", pattern, v);
+                }
+                let has_prefix = m.prefixes().iter().any(|text| v.as_bytes().starts_with(text));
+                let is_between = m.may_match_between(Some(v.as_bytes()), Some(v.as_bytes()));
+                prop_assert!(!m.matches(v) || (has_prefix && is_between), "{} on {:?}", pattern, v);
             }
         }
     }

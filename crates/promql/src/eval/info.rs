@@ -29,8 +29,11 @@ pub(crate) async fn info(ctx: &Context<'_>, node: &Node, call: &Info) -> Result<
         call.matchers.iter().cloned().partition(|m| m.name() == METRIC_NAME);
     let names = effective_names(names)?;
     // Series that are themselves info series are returned unchanged.
-    let ignored: Vec<bool> =
-        rows.iter().map(|r| names.iter().all(|m| m.matches(r.labels.metric_name()))).collect();
+    let is_info = |row: &Row| {
+        let name = row.labels.metric_name();
+        Matcher::try_all(&names, |_| name, |_| ctx.check())
+    };
+    let ignored = rows.iter().map(is_info).collect::<Result<Vec<bool>, _>>()?;
     let mut infos = Vec::new();
     let mut guards = ctx.reserve(0, 0)?;
     for identifying in target_matchers(&rows, &ignored)? {

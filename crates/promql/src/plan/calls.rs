@@ -222,7 +222,7 @@ fn label_argument(expr: &Expr, role: &str, func: &str) -> Result<String, Error> 
 fn label_replace(arg: Node, strings: &[Expr]) -> Result<Op, Error> {
     let (replacement, src) = (string(&strings[1]), string(&strings[2]));
     let pattern = string(&strings[3]);
-    let regex = varve_model::compile_regex(&pattern);
+    let regex = varve_model::Replacer::new(&pattern);
     let Ok(regex) = regex else {
         let message = format!("invalid regular expression in label_replace(): {pattern}");
         return Err(Error::execution(message));

@@ -368,7 +368,7 @@ pub(crate) struct LabelReplace {
     pub(crate) dst: String,
     pub(crate) replacement: String,
     pub(crate) src: String,
-    pub(crate) regex: regex::bytes::Regex,
+    pub(crate) regex: varve_model::Replacer,
 }
 
 /// A call to `label_join(arg, dst, separator, src...)`.

@@ -94,6 +94,11 @@ impl SourceSelector {
         !self.deferred.is_empty()
     }
 
+    /// Returns the matchers that a returned series must satisfy after the source label is added.
+    pub fn deferred(&self) -> &[Matcher] {
+        &self.deferred
+    }
+
     /// Returns whether a returned series, with the source label added, passes the deferred
     /// matchers.
     pub fn matches_deferred(&self, labels: &Labels) -> bool {

@@ -34,10 +34,15 @@ impl Selector {
     /// Returns the matchers. A matcher that this build cannot parse is omitted, which can only widen
     /// the selector.
     pub(crate) fn matchers(&self) -> Vec<Matcher> {
-        let parse = |(name, op, value): &(String, String, String)| {
-            Matcher::new(MatchOp::parse(op)?, name, value).ok()
+        let compile = |memory: &varve_model::RequestMemory| -> Vec<Matcher> {
+            let parse = |(name, op, value): &(String, String, String)| {
+                Matcher::within(MatchOp::parse(op)?, name, value, memory).ok()
+            };
+            self.0.iter().filter_map(parse).collect()
         };
-        self.0.iter().filter_map(parse).collect()
+        let unlimited = varve_model::RequestMemory::default();
+        let small = unlimited.run_if_small(compile);
+        small.unwrap_or_else(|| varve_runtime::block_in_place(|| compile(&unlimited)))
     }
 
     /// Returns the metric name, if the selector consists of one exact name.

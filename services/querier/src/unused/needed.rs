@@ -121,10 +121,8 @@ impl<'a> Search<'a> {
             let known = names.iter().filter_map(|name| self.candidates.get(name.as_str()));
             return Ok(known.copied().collect());
         }
-        // Many regular expressions over many names must not block other tasks.
-        tokio::task::yield_now().await;
-        let names = self.candidates.iter().copied();
-        Ok(names.filter(|name| matchers.iter().all(|m| m.matches(name))).collect())
+        let names = self.candidates.iter().copied().collect();
+        Ok(crate::usage::matching_names(matchers, names).await.into_iter().collect())
     }
 
     /// Returns the candidates whose matching series have a value of `label` that the matching series

@@ -11,6 +11,7 @@ use futures::TryStreamExt;
 use serde::Serialize;
 use varve_model::{AccessMatchers, Matcher, TenantId};
 use varve_promql::parse::quote;
+use varve_runtime::TimeSlice;
 use varve_wire::v1;
 
 use super::api_types::{Alert, Group};
@@ -52,15 +53,24 @@ impl RuleFilter<'_> {
                 || split.is_some_and(|(_, file)| self.in_names("file[]", file)))
     }
 
-    fn matches_rule(&self, rule: &v1::Rule) -> bool {
-        // Ignore templated label values, which are unknown until evaluation.
-        let value = |name: &str| rule.labels.get(name).filter(|value| !value.contains("{{"));
-        let is_match = |m: &Matcher| m.matches(value(m.name()).map_or("", String::as_str));
+    async fn matches_rule(&self, rule: &v1::Rule, slice: &mut TimeSlice) -> bool {
         let kind = if rule.alerting { "alert" } else { "record" };
-        (self.kind.is_empty() || self.kind == kind)
-            && self.in_names("rule_name[]", &rule.name)
-            && (self.selectors.is_empty() || self.selectors.iter().any(|s| s.iter().all(is_match)))
+        if !(self.kind.is_empty() || self.kind == kind) || !self.in_names("rule_name[]", &rule.name)
+        {
+            return false;
+        }
+        for matchers in &self.selectors {
+            if slice.run(Matcher::all_in_steps(matchers, |name| static_label(rule, name))).await {
+                return true;
+            }
+        }
+        self.selectors.is_empty()
     }
+}
+
+/// Returns the value of a rule's label. A templated value is unknown until evaluation, and is ignored.
+fn static_label<'a>(rule: &'a v1::Rule, name: &str) -> &'a str {
+    rule.labels.get(name).filter(|value| !value.contains("{{")).map_or("", String::as_str)
 }
 
 /// Returns the parts of the rule groups of `tenant` that the user may read. `requested` has all tenants
@@ -104,7 +114,7 @@ pub(crate) async fn rules(
     let has_several_tenants = tenants.has_several();
     let filter = RuleFilter { form: &form, selectors, kind, has_several_tenants };
     let mut body = ListBody::new("{\"groups\":", &tenants, &form.scope);
-    let mut has_started = token.is_empty();
+    let (mut has_started, mut slice) = (token.is_empty(), TimeSlice::default());
     let remaining = &tenants.0[first_tenant(&tenants, token)..];
     let mut lists = fetch_each(remaining, |tenant| groups(&state, &tenants, tenant, &access));
     while let Some(list) = lists.try_next().await? {
@@ -113,7 +123,12 @@ pub(crate) async fn rules(
             if !has_started || !filter.matches_group(&group) {
                 continue;
             }
-            group.rules.retain(|rule| filter.matches_rule(rule));
+            for rule in std::mem::take(&mut group.rules) {
+                slice.checkpoint().await;
+                if filter.matches_rule(&rule, &mut slice).await {
+                    group.rules.push(rule);
+                }
+            }
             if group.rules.is_empty() {
                 continue;
             }

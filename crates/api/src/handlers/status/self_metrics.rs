@@ -8,6 +8,7 @@ use axum::response::Response;
 use prometheus::proto::{Metric, MetricFamily, MetricType};
 use serde_json::{Value, json};
 use varve_model::compile_regex_within;
+use varve_runtime::TimeSlice;
 
 use crate::request::form::Form;
 use crate::response::envelope::{ApiError, success};
@@ -27,8 +28,13 @@ pub(crate) async fn self_metrics(
                 .map_err(|e| ApiError::bad_data(format!("invalid metric_name_pattern: {e}")))?,
         ),
     };
-    let mut families = state.registry.gather();
-    families.retain(|f| regex.as_ref().is_none_or(|regex| regex.is_match(f.name().as_bytes())));
+    let (mut families, mut slice) = (Vec::new(), TimeSlice::default());
+    for family in state.registry.gather() {
+        slice.checkpoint().await;
+        if regex.as_ref().is_none_or(|regex| regex.is_match(family.name().as_bytes())) {
+            families.push(family);
+        }
+    }
     Ok(success(|out| {
         push_list(out, &families, |out, f| out.push_str(&family(f).to_string()));
     }))

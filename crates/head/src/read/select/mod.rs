@@ -15,11 +15,13 @@ use std::sync::Arc;
 
 use varve_block::SourceId;
 use varve_model::{HashRange, Labels, Matcher, TenantId, TimeRange};
+use varve_runtime::Interrupt;
 
 pub use self::read::HeadRead;
 use self::slice::{MAX_SLICE_SERIES, Slice, SliceRequest};
+use crate::Result;
 use crate::partition::task::Shared;
-use crate::state::tenant::Tenant;
+use crate::read::tenant_reader::TenantReader;
 
 /// The approximate memory of a slice per series, in bytes.
 const SLICE_BYTES_PER_SERIES: usize = 256;
@@ -40,25 +42,29 @@ impl Selection {
         tenant: &TenantId,
         matchers: &[Matcher],
         hashes: HashRange,
-    ) -> Self {
-        Self::of(shared, tenant, |tenant| tenant.select(matchers, hashes))
+        interrupt: &Interrupt,
+    ) -> Result<Self> {
+        let mut reader = TenantReader::new(&shared.state, tenant, interrupt);
+        let source = reader.read(|_, tenant, _| Some(tenant.source))?;
+        let references = source.map(|_| reader.select(matchers, hashes)).transpose()?;
+        Ok(Self::of(shared, tenant, source.zip(references)))
     }
 
     /// Selects the series that have exactly one of the given label sets.
     pub(crate) fn of_labels(shared: &Arc<Shared>, tenant: &TenantId, series: &[Labels]) -> Self {
-        Self::of(shared, tenant, |tenant| {
-            series.iter().filter_map(|labels| tenant.find(labels)).collect()
-        })
+        let found = shared.state.read().tenants.get(tenant).map(|tenant| {
+            (tenant.source, series.iter().filter_map(|labels| tenant.find(labels)).collect())
+        });
+        Self::of(shared, tenant, found)
     }
 
-    fn of(shared: &Arc<Shared>, tenant: &TenantId, find: impl FnOnce(&Tenant) -> Vec<u64>) -> Self {
-        let state = shared.state.read();
-        let found = state.tenants.get(tenant);
+    fn of(shared: &Arc<Shared>, tenant: &TenantId, found: Option<(SourceId, Vec<u64>)>) -> Self {
+        let (source, references) = found.unzip();
         Self {
             shared: Arc::clone(shared),
             tenant: tenant.clone(),
-            source: found.map(|tenant| tenant.source),
-            references: found.map(find).unwrap_or_default(),
+            source,
+            references: references.unwrap_or_default(),
             known: Arc::default(),
             newest_only: false,
         }

@@ -13,6 +13,7 @@ use varve_model::{Error, Labels};
 
 pub(crate) use self::cell::Note;
 use self::cell::{Outcome, apply, apply_floats, is_plain};
+use self::set::{Union, continued_union};
 use super::context::Context;
 use super::functions::map::{drop_name, unique};
 use super::row::{Batch, Cell};
@@ -117,6 +118,17 @@ pub(crate) async fn chain<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Result<Ba
     let mut left = collect_batch(ctx, super::vector(ctx, end)).await?;
     while let Some(node) = links.pop() {
         left = match &node.op {
+            Op::VectorBinary(b)
+                if links.last().is_some_and(|next| continued_union(b, next).is_some()) =>
+            {
+                let (mut union, mut operator) = (Union::new(ctx, node.grid, b, left)?, Some(&**b));
+                while let Some(b) = operator {
+                    union.add(ctx, collect_batch(ctx, super::vector(ctx, &b.rhs)).await?)?;
+                    operator = links.last().copied().and_then(|next| continued_union(b, next));
+                    links.pop_if(|_| operator.is_some());
+                }
+                union.finish(ctx)?
+            }
             Op::VectorBinary(b) => {
                 let right = collect_batch(ctx, super::vector(ctx, &b.rhs)).await?;
                 apply_vectors(ctx, node, b, left, right)?

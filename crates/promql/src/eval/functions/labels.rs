@@ -1,6 +1,6 @@
 //! The `label_replace` and `label_join` functions, which change labels but not samples.
 
-use varve_model::{Error, METRIC_NAME, expand, max_expanded_len};
+use varve_model::{Error, METRIC_NAME};
 
 use crate::eval::added_labels::AddedLabels;
 use crate::eval::context::Context;
@@ -14,9 +14,9 @@ pub(crate) async fn replace(ctx: &Context<'_>, call: &LabelReplace) -> Result<Ba
     let mut added = AddedLabels::new(ctx)?;
     for row in &mut rows {
         ctx.check()?;
-        let Some(captures) = regex.captures(row.labels.get(src).as_bytes()) else { continue };
-        added.add(ctx, max_expanded_len(replacement, &captures).saturating_add(dst.len()))?;
-        let value = expand(replacement, regex, &captures);
+        let reserve = |bytes: usize| added.add(ctx, bytes.saturating_add(dst.len()));
+        let value = regex.replace((row.labels.get(src), replacement), || ctx.check(), reserve)?;
+        let Some(value) = value else { continue };
         let mut builder = row.labels.builder();
         row.labels = builder.set(dst, &value).build().into();
         row.drop_name &= dst != METRIC_NAME;
