@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use varve_runtime::{Clock, SystemClock};
 use varve_testkit::dependency::{self, Program};
+use varve_tests::http;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::{NO_WEEKS, Varve};
 use varve_wire::prompb::v1::histogram::Count;
 use varve_wire::prompb::v1::{BucketSpan, Histogram};
 
 use crate::BINARY;
+use crate::access::{auth_config, token};
 
 /// Midnight UTC on 2023-11-14, in milliseconds.
 const T0: i64 = 1_699_920_000_000;
@@ -162,18 +164,21 @@ fn editor_completes_and_highlights_current_promql() {
 }
 
 #[test]
-fn user_signs_in_with_a_token() {
+fn two_users_share_a_tab_without_traces() {
     let Some(browser) = Browser::require() else { return };
     let dir = tempfile::tempdir().expect("create a temporary directory");
-    let (token, file) = ("0123456789abcdef0123456789abcdef", dir.path().join("token"));
-    std::fs::write(&file, token).expect("write the token");
-    let config = format!(
-        "auth: {{inline: {{users: [{{name: ada, token_file: '{}', tenants: [shop], allow: [read]}}]}}}}",
-        file.display()
-    );
+    let tenants = ["shop", "bank"];
+    let rights = tenants.map(|tenant| format!("tenants: [{tenant}], allow: [read, write]"));
+    let config = auth_config(dir.path(), &[("shop", &rights[0]), ("bank", &rights[1])]);
     let varve = Varve::new(BINARY, "varve", dir.path()).config(&config).started();
+    for tenant in tenants {
+        let name = format!("metric_of_{tenant}");
+        let one = series(&[("__name__", &name)], &[(SystemClock.now_ms(), 1.0)]);
+        let request = http::client().post(varve.write_url()).bearer_auth(token(tenant));
+        assert_eq!(http::send(request.body(body(vec![one]))).status, 204);
+    }
     browser
-        .drive("sign-in.mjs", &[&varve.url(""), token])
+        .drive("sign-in.mjs", &[&varve.url(""), &token("shop"), &token("bank")])
         .unwrap_or_else(|error| panic!("{error}"));
 }
 

@@ -18,7 +18,7 @@ import type { PrometheusClient } from "@prometheus-io/codemirror-promql/dist/esm
 import { call, ApiError } from "./api";
 import { h } from "./dom";
 import { promql } from "./promql-language";
-import { tenant } from "./settings";
+import { tenant, token } from "./settings";
 
 export interface Editor {
   element: HTMLElement;
@@ -36,7 +36,7 @@ function client(): PrometheusClient {
   const since = (): Record<string, string> => ({ start: String(Math.floor(Date.now() / 1000) - 12 * 3600) });
   const cache = new Map<string, { at: number; result: Promise<unknown> }>();
   const cachedCall = <T>(route: string, params: Record<string, string>, fallback: T): Promise<T> => {
-    const key = JSON.stringify([tenant.value, route, params["match[]"]]);
+    const key = JSON.stringify([token.value, tenant.value, route, params["match[]"]]);
     const cached = cache.get(key);
     if (cached && Date.now() - cached.at < 300_000) return cached.result as Promise<T>;
     const result = call<T>(route, params)

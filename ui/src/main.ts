@@ -15,6 +15,7 @@ import { healthBadge, pollProblemCount } from "./health-badge";
 import { queries } from "./query";
 import { senders } from "./senders";
 import { series } from "./series";
+import { clearForeignEntry, signOut } from "./session";
 import { onSettingsChange, root, tenant, defaultTenant, theme, token, zone } from "./settings";
 import { signIn } from "./sign-in";
 import { tenants } from "./tenants";
@@ -52,6 +53,7 @@ let pageLifetime = new AbortController();
 function open(): void {
   pageLifetime.abort();
   pageLifetime = new AbortController();
+  clearForeignEntry();
   tenant.override(new URLSearchParams(location.search).get("tenant") ?? tenant.value);
   tenantInput.value = tenant.value;
   flushState();
@@ -99,7 +101,13 @@ function toggles(): HTMLElement {
     type: "button",
     title: "Switch between the system, light and dark themes",
   });
-  const signOut = h("button", { type: "button", onclick: () => (token.value = "") }, "Sign out");
+  const leave = (): void => {
+    pageLifetime.abort();
+    discardState();
+    document.body.replaceChildren();
+    signOut();
+  };
+  const signOutButton = h("button", { type: "button", onclick: leave }, "Sign out");
   zoneButton.addEventListener("click", () => (zone.value = zone.value === "utc" ? "" : "utc"));
   themeButton.addEventListener("click", () => {
     theme.value = { "": "light", light: "dark", dark: "" }[theme.value] ?? "";
@@ -107,12 +115,12 @@ function toggles(): HTMLElement {
   const render = (): void => {
     zoneButton.textContent = zone.value === "utc" ? "UTC" : "Local time";
     themeButton.textContent = `Theme: ${theme.value || "system"}`;
-    signOut.hidden = token.value === "";
+    signOutButton.hidden = token.value === "";
     document.documentElement.dataset.theme = theme.value;
   };
   render();
   onSettingsChange(render);
-  return h("span", { class: "toggles" }, zoneButton, themeButton, signOut);
+  return h("span", { class: "toggles" }, zoneButton, themeButton, signOutButton);
 }
 
 document.body.append(

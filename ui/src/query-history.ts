@@ -1,9 +1,10 @@
-// The expressions that the user has run, stored in this browser for each tenant.
+// The expressions that the user has run, stored in this browser for each tenant. The history of a
+// user with a token is stored only as long as the token.
 
 import { dialog, table } from "./components";
 import { filter, h, show } from "./dom";
 import { time } from "./format";
-import { defaultTenant, read, tenant, write } from "./settings";
+import { defaultTenant, read, type StorageName, tenant, token, write } from "./settings";
 
 const MAX_ENTRIES = 100;
 
@@ -14,10 +15,12 @@ interface Entry {
 }
 
 const storageKey = (): string => `history:${tenant.value || defaultTenant}`;
+const storage = (): StorageName => (token.value === "" ? "localStorage" : "sessionStorage");
+const store = (all: Entry[]): void => write(storageKey(), JSON.stringify(all), storage());
 
 function entries(): Entry[] {
   try {
-    const stored = JSON.parse(read(storageKey())) as Entry[];
+    const stored = JSON.parse(read(storageKey(), storage())) as Entry[];
     return stored.filter(({ text }) => typeof text === "string");
   } catch {
     return [];
@@ -27,7 +30,7 @@ function entries(): Entry[] {
 /** Adds an expression to the history, or moves it to the top. */
 export function remember(text: string): void {
   const others = entries().filter((entry) => entry.text !== text);
-  write(storageKey(), JSON.stringify([{ text, at: Date.now() }, ...others].slice(0, MAX_ENTRIES)));
+  store([{ text, at: Date.now() }, ...others].slice(0, MAX_ENTRIES));
 }
 
 /** Opens the history in a dialog, and calls `selected` with the expression that the user selects. */
@@ -36,7 +39,7 @@ export function openHistory(selected: (text: string) => void): void {
   const search = filter("Filter the history", draw);
   const clear = h(
     "button",
-    { type: "button", onclick: () => (write(storageKey(), "[]"), draw()) },
+    { type: "button", onclick: () => (store([]), draw()) },
     "Clear history",
   );
   const element = dialog("Query history", h("div", { class: "toolbar" }, search, clear), list);

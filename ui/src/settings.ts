@@ -8,7 +8,7 @@ export const defaultTenant = document.documentElement.dataset.tenant ?? "";
 
 const listeners = new Set<() => void>();
 
-type StorageName = "localStorage" | "sessionStorage";
+export type StorageName = "localStorage" | "sessionStorage";
 
 /** Returns a stored value, or an empty string. */
 export function read(name: string, storage: StorageName = "localStorage"): string {
@@ -25,6 +25,16 @@ export function write(name: string, value: string, storage: StorageName = "local
     window[storage].setItem(`varve:${root.pathname}:${name}`, value);
   } catch {
     // Storage is unavailable or full.
+  }
+}
+
+/** Deletes the stored values whose names start with `prefix`. */
+export function remove(prefix: string, storage: StorageName): void {
+  try {
+    for (const key of Object.keys(window[storage]))
+      if (key.startsWith(`varve:${root.pathname}:${prefix}`)) window[storage].removeItem(key);
+  } catch {
+    // Storage is unavailable.
   }
 }
 

@@ -2,15 +2,17 @@
 
 import { errorMessage } from "./components";
 import { h } from "./dom";
-import { defaultTenant, tenant, token } from "./settings";
+import { defaultTenant, remove, tenant, token } from "./settings";
 
 /** Renders the form. `error` is the server's response to the current token. */
 export function signIn(error: string): HTMLElement {
   // An HTTP header can contain only printable ASCII characters.
   const tokenInput = h("input", { type: "password", required: true, pattern: "[ -~]+", autocomplete: "off" });
-  const tenantInput = h("input", { value: tenant.value, placeholder: defaultTenant, spellcheck: "false" });
+  const tenantInput = h("input", { value: tenant.value, placeholder: defaultTenant, spellcheck: "false", autocomplete: "off" });
   const onsubmit = (event: Event): void => {
     event.preventDefault();
+    // The previous token may have expired without a sign-out.
+    remove("history:", "sessionStorage");
     tenant.override(tenantInput.value.trim());
     token.value = tokenInput.value.trim();
   };

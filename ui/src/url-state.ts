@@ -1,5 +1,6 @@
 // Keeps the state of a page and the selected tenant in the URL, so that users can share it.
 
+import { entryState } from "./session";
 import { root, tenant } from "./settings";
 
 let timer = 0;
@@ -30,7 +31,7 @@ export function flushState(): void {
   else search.set("tenant", tenant.value);
   const url = new URL(location.href);
   url.search = search.toString();
-  history.replaceState(null, "", url);
+  history.replaceState(entryState(), "", url);
 }
 
 /** Discards the pending state, which must not be written to the URL of another page. */
