@@ -34,7 +34,7 @@ config: {}
   #       aws_region: eu-central-1
   #       aws_endpoint_url: http://minio.storage:9000
   # federation:
-  #   store_api: {listen: "0.0.0.0:10901"}   # also exposed by the Service
+  #   store_api: {listen: "0.0.0.0:10901"}   # also exposed by the Service; with auth, add tls_server_config
 
 # Per-tenant limits, with the keys defaults and tenants. Use this instead of config.limits. Pods
 # reload changes within minutes; they restart only when limits are first set.

@@ -10,7 +10,8 @@ services:
       context: ../..
       dockerfile: Containerfile
     hostname: varve
-    command: [run, "--http-listen=:9009", "--bucket-url=s3://metrics/varve"]
+    # Requests from the host do not arrive on the container's loopback address.
+    command: [run, "--http-listen=:9009", --remote-admin, "--bucket-url=s3://metrics/varve"]
     environment:
       AWS_ENDPOINT_URL: http://s3:8333
       AWS_REGION: us-east-1

@@ -1,5 +1,6 @@
 """Installs and upgrades the Varve chart's examples under write and query load."""
 
+import functools
 import json
 import re
 import secrets
@@ -13,7 +14,10 @@ NEXT_IMAGE = {"tag": "next"}
 
 class Examples(ChartTestCase):
     def test_trial_scales_query_memory_with_the_pod_limit(self):
-        self.install("varve-trial.yaml", resources={"limits": {"memory": "512Mi"}})
+        trial = functools.partial(
+            self.install, "varve-trial.yaml", config={"server": {"remote_admin": True}}
+        )
+        trial(resources={"limits": {"memory": "512Mi"}})
         writer = self.start_writer()
         self.assertEqual(request("GET", URL).status_code, 200)
         with self.assertRaisesRegex(RuntimeError, "not found"):
@@ -21,7 +25,7 @@ class Examples(ChartTestCase):
         request("POST", f"{URL}/api/v1/admin/ship").raise_for_status()
         initial_limit = self.query_memory_limit()
 
-        self.install("varve-trial.yaml", resources={"limits": {"memory": "2Gi"}})
+        trial(resources={"limits": {"memory": "2Gi"}})
         self.assertGreater(self.query_memory_limit(), 4 * initial_limit)
         # The only pod was unavailable while it restarted.
         self.verify(writer, longest_wait=60)

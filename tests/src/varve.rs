@@ -65,7 +65,8 @@ impl Varve {
     /// Runs the process on an emulated machine.
     pub fn on_machine(mut self, machine: &Machine) -> Self {
         self.machine = Some(machine.clone());
-        self
+        // The test is not a loopback client of that machine.
+        self.env("VARVE_REMOTE_ADMIN", "true")
     }
 
     /// Runs the process within the limits of a container.

@@ -15,6 +15,7 @@ use varve_tests::scrape::Scraper;
 use varve_tests::varve::Varve;
 
 use crate::BINARY;
+use crate::configuration::check;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -115,6 +116,46 @@ fn prometheus_writes_over_tls_with_basic_auth() {
         (ready(&clients[1]) == 0).then_some(())
     });
     varve.process().assert_running();
+}
+
+#[test]
+fn defaults_are_closed_to_proxied_administration_and_other_origins() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let mut varve = Varve::new(BINARY, "varve", dir.path()).started();
+    let statuses = |varve: &Varve, (name, value): (&str, &str)| {
+        ["/config", "/api/v1/admin/cluster", "/api/v1/labels"]
+            .map(|path| http::send(http::client().get(varve.url(path)).header(name, value)).status)
+    };
+    let proxy = ("X-Forwarded-For", "192.0.2.7");
+    assert_eq!(statuses(&varve, ("Accept", "*/*")), [200; 3]);
+    assert_eq!(statuses(&varve, proxy), [403, 200, 200]);
+    assert_eq!(statuses(&varve, ("Origin", "https://page.example")), [403; 3]);
+    varve.kill();
+    varve.set_env("VARVE_REMOTE_ADMIN", "true");
+    varve.start();
+    assert_eq!(statuses(&varve, proxy), [200; 3]);
+}
+
+#[test]
+fn check_refuses_an_open_store_api_and_unusable_tokens() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let dir = dir.path();
+    let auth = auth_config(dir, &[("ann", "tenants: [a]"), ("bob", "tenants: [b]")]);
+    let store_api = "federation: {label: a, label_value: b, store_api: {listen: '127.0.0.1:0'}}\n";
+    check(dir, store_api, &[]).expect("the StoreAPI is open without authentication");
+    let error = check(dir, &format!("{store_api}{auth}"), &[]).expect_err("an open StoreAPI");
+    assert!(error.contains("must require client certificates"), "{error}");
+    for (content, is_valid) in
+        [(token("ann"), false), (format!("'{}'", token("bob")), false), (String::new(), true)]
+    {
+        std::fs::write(dir.join("bob.token"), &content).expect("write the token");
+        let error = check(dir, &auth, &[]).err();
+        assert_eq!(
+            error.map(|e| e.contains("bob.token")),
+            (!is_valid).then_some(true),
+            "{content}"
+        );
+    }
 }
 
 /// Two clusters write to one tenant, and a user may read only one cluster's series.

@@ -171,13 +171,18 @@ fn old_and_new_credentials_overlap_and_denied_writes_are_reported() {
         {"name": "operator", "token_file": file("operator", &[OPERATOR]), "tenants": ["*"], "allow": ["read", "admin"]},
     ]);
     let config = json!({"auth": {"inline": {"users": users}}}).to_string();
-    let varve = Varve::new(BINARY, "varve", temp.path()).config(&config).started();
+    let bucket = temp.path().join("bucket").display().to_string();
+    let node = |name| Varve::new(BINARY, name, temp.path()).config(&config).bucket(&bucket);
+    let mut varve = node("varve").started();
+    let (write_url, url) = (varve.write_url(), varve.url(""));
     let write =
-        || http::client().post(varve.write_url()).body(varve_tests::remote_write::body(Vec::new()));
+        || http::client().post(&write_url).body(varve_tests::remote_write::body(Vec::new()));
     let with_token = |token: &str| http::send(write().bearer_auth(token)).status;
     let with_password =
         |user: &str, password| http::send(write().basic_auth(user, Some(password))).status;
-    let get = |path| http::send(http::client().get(varve.url(path)).bearer_auth(OPERATOR)).body;
+    let get = |path: &str| {
+        http::send(http::client().get(format!("{url}{path}")).bearer_auth(OPERATOR)).body
+    };
     let metrics = |name: &str| -> Vec<String> {
         get("/metrics")
             .lines()
@@ -219,4 +224,20 @@ fn old_and_new_credentials_overlap_and_denied_writes_are_reported() {
     wait_for_problem(
         "writes of user ann were denied in the last five minutes, because they are not",
     );
+
+    // A process with an empty data directory and a restarted process both know the removed token.
+    let added = node("added").roles("distributor").started();
+    wait_for("the new process names the user", WAIT_TIMEOUT, || {
+        http::send(http::client().post(added.write_url()).bearer_auth(&old));
+        let metrics = http::send(http::client().get(added.url("/metrics")).bearer_auth(OPERATOR));
+        metrics.body.contains(r#"denied_writes_total{user="edge"}"#).then_some(())
+    });
+    varve.kill();
+    std::fs::remove_file(Path::new(&bucket).join("__varve/credential-owners.json"))
+        .expect("remove the bucket's copy");
+    file("ann", &[]);
+    varve.start();
+    assert_eq!(with_token(&old), 401);
+    assert_eq!(metrics("varve_auth_denied_writes_total"), [r#"{user=""} 0"#, r#"{user="edge"} 1"#]);
+    wait_for_problem("has no credentials");
 }

@@ -121,6 +121,44 @@ fn replica_labels_do_not_change_which_remote_series_a_user_reads() {
 }
 
 #[test]
+fn source_with_a_fixed_tenant_belongs_only_to_its_tenants() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let old = Varve::new(BINARY, "old", dir.path()).started();
+    write(&old.write_url(), "history", &[(("job", "app"), "history")]);
+    write(&old.write_url(), "teams", &[(("job", "app"), "teams")]);
+    let clusters = json!([
+        {"label_value": "eu", "url": old.url(""), "tenant": "history", "max_time": "2024-01-01T00:00:00Z"},
+        {"label_value": "us", "url": old.url("/prometheus"), "tenant": "teams", "tenants": ["a", "b"]},
+    ]);
+    let auth = auth_config(dir.path(), &[("root", "tenants: ['*'], allow: [read, write]")]);
+    let config =
+        format!("federation: {{label: region, label_value: eu, clusters: {clusters}}}\n{auth}");
+    let varve = Varve::new(BINARY, "eu", dir.path()).config(&config).started();
+    // This sample is older than the bound of a source that its tenant does not read.
+    let own = series(&[("__name__", "cost"), ("owner", "owner-c")], &[(TIME * 1000, 1.0)]);
+    let post = http::client().post(varve.url("/tenant/c/api/v1/write")).bearer_auth(token("root"));
+    assert_eq!(http::send(post.body(body(vec![own]))).status, 204);
+    let send = |tenants: &str, path: &str, params: &[(&str, &str)]| {
+        http::send(request(&varve, "root", path).query(params).header("X-Scope-OrgID", tenants))
+    };
+    for (tenants, expected) in [
+        ("anonymous", &["history"][..]),
+        ("a", &["teams"]),
+        ("c", &["c"]),
+        ("d", &[]),
+        ("c|d", &["c"]),
+        ("anonymous|c", &["history", "c"]),
+        ("a|b|c", &["teams", "c"]),
+    ] {
+        for (path, params) in REQUESTS {
+            assert_owners(send(tenants, path, params), expected, &format!("{tenants} {path}"));
+        }
+        let sum = send(tenants, "query", &[("query", "sum(cost) or vector(0)")]).json();
+        assert_eq!(sum["data"]["result"][0]["value"][1], expected.len().to_string(), "{tenants}");
+    }
+}
+
+#[test]
 fn source_that_ignores_matchers_reveals_no_hidden_series() {
     let has_config = Arc::new(AtomicBool::new(true));
     let serves_config = Arc::clone(&has_config);

@@ -1,4 +1,4 @@
-//! The permissions that routes require when authentication is enabled.
+//! The permissions that routes require, with and without authentication.
 
 use std::collections::HashMap;
 
@@ -94,6 +94,23 @@ impl Permissions {
         let permission = self.0.get(strip_prefixes(route.as_str())).copied();
         permission.unwrap_or(Permission::AllTenants(Right::Admin)).for_method(request.method())
     }
+}
+
+/// Returns whether an `admin` route changes the cluster, or reveals its configuration or a profile.
+/// Without authentication, these routes are closed to remote clients. A new route is closed unless it
+/// is a status page under `/api/v1/admin`.
+pub(crate) fn is_control(path: &str, method: &Method) -> bool {
+    match path.strip_prefix("/api/v1/admin/") {
+        Some("ship" | "queries/cancel") => false,
+        Some(_) => !method.is_safe(),
+        None => true,
+    }
+}
+
+/// Applies [`is_control`] to a routed request.
+pub(crate) fn is_control_request(request: &Request) -> bool {
+    let route = request.extensions().get::<MatchedPath>();
+    route.is_some_and(|route| is_control(strip_prefixes(route.as_str()), request.method()))
 }
 
 /// Returns the path of a matched route as it appears in the route table.

@@ -113,23 +113,20 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         app = app.layer(from_fn_with_state(periods, report_external_periods));
     }
     let permissions = Arc::new(permissions);
-    if let Some(authenticator) = services.authenticator.clone() {
-        let authorizer =
-            Arc::new(Authorizer { authenticator, permissions: Arc::clone(&permissions) });
-        app = app.layer(from_fn_with_state(authorizer, authorize));
-    }
+    let authorizer =
+        Authorizer { access: services.access.clone(), permissions: Arc::clone(&permissions) };
     let tenant_sources =
         TenantSources::new(services.tenant_header, services.tenant_from_basic_auth);
     let browser_guard = BrowserGuard {
         permissions: Arc::clone(&permissions),
-        authenticator: services.authenticator.clone(),
+        access: services.access.clone(),
         tenant_sources: tenant_sources.clone(),
         origins: services.cors_origins,
         hosts: services.allowed_hosts,
     };
     let auditor = Auditor {
         permissions,
-        authenticator: services.authenticator,
+        access: services.access,
         trusted_proxies: services.trusted_proxies,
         clock,
         denials: Default::default(),
@@ -145,6 +142,7 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         CompressionLayer::new().compress_when(should_compress()),
         MapResponseLayer::new(mark_large),
         CatchPanicLayer::custom(panic_response),
+        from_fn_with_state(Arc::new(authorizer), authorize),
     ));
     // A router's layers run after routing, so rewriting the path requires an outer router.
     let prefix = Prefix::new(&services.path_prefix);

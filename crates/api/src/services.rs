@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use prometheus::Registry;
 use serde::{Deserialize, Serialize};
-use varve_auth::Authenticator;
+use varve_auth::AccessPolicy;
 use varve_model::TimeRanges;
 use varve_runtime::Clock;
 use varve_service::{
@@ -60,8 +60,8 @@ pub struct Services {
     pub tenant_header: TenantHeader,
     /// Whether the basic auth user name is used as the tenant of requests that specify no tenant.
     pub tenant_from_basic_auth: bool,
-    /// Authenticator for incoming requests. `None` disables authentication and authorization.
-    pub authenticator: Option<Arc<Authenticator>>,
+    /// The rules for who may use which routes.
+    pub access: AccessPolicy,
     /// Path prefix under which all routes are also served, for proxies that do not strip it.
     pub path_prefix: String,
     /// Origins whose pages may use the query routes.
@@ -78,12 +78,6 @@ pub struct Services {
 pub struct AllowedOrigin(String);
 
 impl AllowedOrigin {
-    /// Returns the value that allows all origins.
-    #[must_use]
-    pub fn any() -> Self {
-        Self("*".to_owned())
-    }
-
     /// Returns the origin in lowercase.
     #[must_use]
     pub fn as_str(&self) -> &str {

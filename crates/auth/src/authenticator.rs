@@ -1,6 +1,6 @@
 //! Maps the credentials of a request to an [`Identity`].
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use base64::Engine;
@@ -11,15 +11,16 @@ use parking_lot::Mutex;
 use prometheus::{IntCounterVec, Registry};
 use tokio::sync::watch;
 use varve_model::{Error, ErrorKind, TenantId};
-use varve_runtime::config::parse_settings;
 use varve_runtime::{Files, watch_files};
 
-use crate::credentials::{Claim, Credentials, request_counter};
+use crate::credentials::{Claim, Credentials, Mistake, request_counter};
 use crate::denials::{Denials, DeniedWrites};
-use crate::jwt::{Claims, JwtValidator, is_jwt};
+use crate::jwt::{Claims, is_jwt};
 use crate::keys::JwksCache;
+use crate::owners::Owners;
 use crate::passwords::PasswordVerifier;
-use crate::{Config, Identity, Section, WebConfig};
+use crate::settings::{Settings, User};
+use crate::{Config, Identity, Section};
 
 /// Header in which Grafana forwards the ID token of the signed-in user.
 const ID_TOKEN: &str = "x-id-token";
@@ -31,71 +32,59 @@ pub struct Authenticator {
     jwks: JwksCache,
     requests: IntCounterVec,
     denials: Denials,
+    owners: Arc<Owners>,
 }
 
 /// A snapshot of the users and credentials from the configuration and its files.
+#[derive(Clone, Default)]
 struct UserDatabase {
+    settings: Settings,
     credentials: Credentials,
-    users: Vec<User>,
-    jwt: Option<JwtValidator>,
-}
-
-struct User {
-    name: String,
-    group: String,
-    identity: Arc<Identity>,
+    /// Whether `auth` lists users. If not, every user with a password has the default rights.
+    lists_users: bool,
+    mistakes: Vec<Mistake>,
 }
 
 impl UserDatabase {
-    fn read(
+    /// Returns the database that replaces this one.
+    fn reread(
+        &self,
         files: &mut Files,
-        web: Option<&PathBuf>,
-        section: &Section,
+        (web, section): (Option<&Path>, &Section),
         requests: &IntCounterVec,
-    ) -> Result<Self, String> {
-        let web = web.map(|path| WebConfig::read(files, path)).transpose()?.unwrap_or_default();
-        let config: Config = match &section.file {
-            None => section.inline.clone(),
-            Some(path) => {
-                let settings = parse_settings(&files.read_text(path)?, &[]);
-                settings.map_err(|e| format!("invalid auth file {}: {e}", path.display()))?.value
-            }
-        };
-        let mut users = Vec::new();
-        for user in &config.users {
-            if user.name.is_empty() == user.group.is_empty() {
-                return Err("each entry of `users` must have either a name or a group".to_owned());
-            }
-            let identity = Arc::new(Identity::new(user)?);
-            users.push(User { name: user.name.clone(), group: user.group.clone(), identity });
+    ) -> Self {
+        let mut errors = Vec::new();
+        let mut settings = self.settings.reread(files, (web, section), &mut errors);
+        let lists_users = section.file.is_some() || !settings.users.is_empty();
+        // A file is briefly empty while it is rewritten, which must not disable authentication.
+        if !lists_users && settings.hashes.is_empty() && self.is_enabled() {
+            settings = self.settings.clone();
+            let text = "all users were removed; restart the process to disable authentication";
+            errors.push(text.to_owned());
         }
-        if let Some(path) = &section.file
-            && users.is_empty()
-        {
-            // Reject a file without users, because a file is briefly empty while it is rewritten.
-            // An empty user list would give every user with a password access to all tenants.
-            return Err(format!("{} defines no users", path.display()));
-        }
-        let jwt = config.jwt.as_ref().map(|jwt| JwtValidator::new(jwt, files)).transpose()?;
-        if jwt.is_some() && users.is_empty() {
-            return Err(
-                "`jwt` requires `users`; otherwise every account that the issuer authenticates \
-                 would have access"
-                    .to_owned(),
-            );
-        }
-        let credentials = Credentials::read(files, &config.users, web.basic_auth_users, requests)?;
-        Ok(Self { credentials, users, jwt })
+        let mut mistakes = Vec::from_iter(errors.into_iter().map(Mistake::Settings));
+        let credentials = Credentials::read(files, &settings, requests, &mut mistakes);
+        credentials.remove_counters(&self.credentials, requests);
+        mistakes.dedup();
+        Self { settings, credentials, lists_users, mistakes }
     }
 
-    fn is_empty(&self) -> bool {
-        self.credentials.passwords.is_empty() && self.users.is_empty() && self.jwt.is_none()
+    fn is_enabled(&self) -> bool {
+        self.lists_users || !self.settings.hashes.is_empty()
+    }
+
+    /// Returns whether `name` signs in with a password or a token, even if its file is empty.
+    fn is_local_user(&self, name: &str) -> bool {
+        let has_file = |User { key, .. }: &User| {
+            key.name == name && (key.token_file.is_some() || key.password_hash_file.is_some())
+        };
+        self.settings.hashes.contains_key(name) || self.settings.users.iter().any(has_file)
     }
 
     /// Returns the identity for a valid JWT. Names that have a local password or token are
     /// rejected, because users of the issuer may be able to choose their own names.
     fn jwt_identity(&self, name: &str, groups: &[String]) -> Result<Arc<Identity>, Error> {
-        if self.credentials.has_user(name) {
+        if self.is_local_user(name) {
             let text = format!("user {name} must authenticate with a password or token, not a JWT");
             return Err(Error::new(ErrorKind::Forbidden, text));
         }
@@ -105,14 +94,16 @@ impl UserDatabase {
     /// Returns the identity of an authenticated user from the first entry that matches the name or
     /// one of the groups.
     fn identity(&self, name: &str, groups: &[String]) -> Result<Arc<Identity>, Error> {
-        let is_match = |user: &&User| match user.group.as_str() {
-            "" => user.name == name,
+        let is_match = |user: &&User| match user.key.group.as_str() {
+            "" => user.key.name == name,
             group => groups.iter().any(|member_of| member_of == group),
         };
-        match self.users.iter().find(is_match) {
-            Some(user) if user.name.is_empty() => Ok(Arc::new(user.identity.with_name(name))),
-            Some(user) => Ok(Arc::clone(&user.identity)),
-            None if self.users.is_empty() => Ok(Arc::new(Identity::with_default_rights(name))),
+        match self.settings.users.iter().find(is_match) {
+            Some(user) if user.key.name.is_empty() => {
+                Ok(Arc::new(permissions(user)?.with_name(name)))
+            }
+            Some(user) => permissions(user),
+            None if !self.lists_users => Ok(Arc::new(Identity::with_default_rights(name))),
             None => {
                 let text = format!(
                     "user {name} is not authorized: no entry in auth.file or auth.inline.users \
@@ -122,6 +113,11 @@ impl UserDatabase {
             }
         }
     }
+}
+
+fn permissions(user: &User) -> Result<Arc<Identity>, Error> {
+    let text = "the user is not authorized: the matching entry in auth.file is invalid";
+    user.identity.clone().ok_or_else(|| Error::new(ErrorKind::Forbidden, text))
 }
 
 fn unauthenticated(why: &str) -> Error {
@@ -135,7 +131,8 @@ impl Authenticator {
     /// added while the process runs.
     ///
     /// # Errors
-    /// Fails if a file cannot be read or the configuration is invalid.
+    /// Fails if the settings are invalid or their files cannot be read. A defect of a credential file
+    /// is only one of the [`mistakes`](Self::mistakes).
     pub fn new(web: Option<PathBuf>, section: Section) -> Result<Option<Self>, String> {
         if web.is_none() && section.file.is_none() && section.inline == Config::default() {
             return Ok(None);
@@ -143,25 +140,40 @@ impl Authenticator {
         let (requests, denials) = request_counter()
             .and_then(|requests| Ok((requests, Denials::new()?)))
             .map_err(|e| e.to_string())?;
-        // The credentials of the last valid files, and whether these files had users.
-        let (counter, last) = (requests.clone(), Mutex::new((Credentials::default(), false)));
+        let owners = Arc::new(Owners::default());
+        let (counter, recorded, last) = (requests.clone(), Arc::clone(&owners), Mutex::new(None));
         let read = move |files: &mut Files| {
-            let mut database = UserDatabase::read(files, web.as_ref(), &section, &counter)?;
-            let (previous, was_enabled) = &mut *last.lock();
-            // A file is briefly empty while it is rewritten, which must not disable authentication.
-            if database.is_empty() && *was_enabled {
-                return Err(
-                    "all users were removed; restart the process to disable authentication"
-                        .to_owned(),
-                );
+            let mut last = last.lock();
+            let is_reload = last.is_some();
+            let last: &mut UserDatabase = last.get_or_insert_default();
+            *last = last.reread(files, (web.as_deref(), &section), &counter);
+            for mistake in &last.mistakes {
+                match mistake {
+                    Mistake::Settings(error) if !is_reload => return Err(error.clone()),
+                    _ if is_reload => tracing::warn!("auth: {}", mistake.text()),
+                    _ => {}
+                }
             }
-            database.credentials.succeed(previous, &counter);
-            (*previous, *was_enabled) = (database.credentials.clone(), !database.is_empty());
-            Ok(database)
+            recorded.record(last.credentials.claims());
+            Ok(last.clone())
         };
         let database = watch_files("users", read)?;
         let (passwords, jwks) = Default::default();
-        Ok(Some(Self { database, passwords, jwks, requests, denials }))
+        Ok(Some(Self { database, passwords, jwks, requests, denials, owners }))
+    }
+
+    /// Returns the current defects of the users and their files.
+    pub fn mistakes(&self) -> Vec<Mistake> {
+        self.database.borrow().mistakes.clone()
+    }
+
+    /// Adds `stored`, which is empty or an earlier result of this function, to the list of the users to
+    /// whom credentials belong or have belonged. Returns the whole list, which contains no credential.
+    pub fn merge_credential_owners(&self, stored: &[u8]) -> Vec<u8> {
+        let database = Arc::clone(&self.database.borrow());
+        self.owners.add(stored);
+        self.owners.record(database.credentials.claims());
+        self.owners.to_json()
     }
 
     /// Adds the counters of authenticated requests and of denied writes to `registry`.
@@ -180,9 +192,8 @@ impl Authenticator {
             Ok(Authorization::Bearer(token)) => Some(Claim::of_token(token)),
             Err(_) => None,
         };
-        let database = Arc::clone(&self.database.borrow());
-        self.denials
-            .record(claim.as_ref().and_then(|claim| database.credentials.known_user(claim)), false);
+        let user = claim.and_then(|claim| self.owners.user_of(&claim));
+        self.denials.record(user.as_deref(), false);
     }
 
     /// Records a write request that was denied because the authenticated `user` lacks a permission.
@@ -198,7 +209,7 @@ impl Authenticator {
     /// Returns whether requests must be authenticated. All requests are allowed until the first
     /// user is configured.
     pub fn is_enabled(&self) -> bool {
-        !self.database.borrow().is_empty()
+        self.database.borrow().is_enabled()
     }
 
     /// Returns whether any user has a basic auth password.
@@ -208,7 +219,9 @@ impl Authenticator {
 
     /// Returns whether a user without access to all tenants has access to `tenant`.
     pub fn lists_tenant(&self, tenant: &TenantId) -> bool {
-        self.database.borrow().users.iter().any(|user| user.identity.lists_tenant(tenant))
+        let database = self.database.borrow();
+        let mut identities = database.settings.users.iter().flat_map(|user| &user.identity);
+        identities.any(|identity| identity.lists_tenant(tenant))
     }
 
     /// Authenticates a request by its headers.
@@ -219,7 +232,7 @@ impl Authenticator {
     pub async fn identify(&self, headers: &HeaderMap) -> Result<Arc<Identity>, Error> {
         let database = Arc::clone(&self.database.borrow());
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
-        if let (Some(jwt), Some(token)) = (&database.jwt, text(ID_TOKEN)) {
+        if let (Some(jwt), Some(token)) = (&database.settings.jwt, text(ID_TOKEN)) {
             let Claims { name, groups } = jwt.validate(token.trim(), &self.jwks).await?;
             return database.jwt_identity(&name, &groups);
         }
@@ -238,9 +251,9 @@ impl Authenticator {
                     database.credentials.tokens.get(&Claim::of_token(token))
                 {
                     credential.requests.inc();
-                    return Ok(Arc::clone(&database.users[*user].identity));
+                    return permissions(&database.settings.users[*user]);
                 }
-                match &database.jwt {
+                match &database.settings.jwt {
                     Some(jwt) if is_jwt(token) => {
                         let Claims { name, groups } = jwt.validate(token, &self.jwks).await?;
                         database.jwt_identity(&name, &groups)

@@ -48,7 +48,7 @@ pub struct UserConfig {
     /// `group`.
     pub group: String,
     /// Path of a file with one static token per line. The user sends any of them as
-    /// `Authorization: Bearer TOKEN`.
+    /// `Authorization: Bearer TOKEN`. Blank lines and `#` comments are ignored.
     pub token_file: Option<PathBuf>,
     /// Path of a file with one bcrypt password hash per line. These passwords are valid in addition
     /// to the user's entry in `basic_auth_users`.
@@ -62,15 +62,17 @@ pub struct UserConfig {
     /// need to specify it in requests.
     pub tenants: Vec<String>,
     /// Selector that restricts the series that the user may read, such as `{cluster="eks-01"}`.
-    #[serde(deserialize_with = "selector")]
+    #[serde(deserialize_with = "selector", skip_serializing_if = "String::is_empty")]
+    #[cfg_attr(feature = "schema", schemars(extend("default" = "")))]
     pub matchers: String,
     /// Labels set on every series that the user writes, overriding existing values.
     pub labels: BTreeMap<String, String>,
 }
 
-/// Rejects a key without a value, so that a templating mistake does not remove a restriction.
+/// Rejects an empty value, so that a templating mistake does not remove a restriction.
 fn selector<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     Option::<String>::deserialize(deserializer)?
+        .filter(|text| !text.trim().is_empty())
         .ok_or_else(|| D::Error::custom("expected a selector; remove the key to allow all series"))
 }
 

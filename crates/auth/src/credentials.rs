@@ -1,19 +1,17 @@
-//! The tokens and passwords of all users, with their use, and the credentials that were valid recently.
+//! The tokens and passwords of all users, and the files that contain them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::Duration;
 
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use prometheus::{IntCounter, IntCounterVec, Opts};
 use ring::digest::{SHA256, digest};
-use tokio::time::Instant;
 use varve_runtime::Files;
 
-use crate::UserConfig;
+use crate::settings::Settings;
 use crate::web::is_bcrypt;
 
-/// Time for which a removed credential is still attributed to its user.
-const RETIRED_RETENTION: Duration = Duration::from_secs(24 * 3600);
 const MIN_TOKEN_LENGTH: usize = 16;
 
 /// The value by which a request names a user. Looking up a digest does not leak the token through
@@ -27,6 +25,33 @@ pub(crate) enum Claim {
 impl Claim {
     pub(crate) fn of_token(token: &str) -> Self {
         Self::TokenDigest(digest(&SHA256, token.as_bytes()).as_ref().to_vec())
+    }
+
+    /// Returns the name under which the claim is stored. It has 72 bits of a token's digest.
+    pub(crate) fn id(&self) -> String {
+        match self {
+            Self::TokenDigest(digest) => format!("token:{}", URL_SAFE_NO_PAD.encode(&digest[..9])),
+            Self::UserName(name) => format!("password:{name}"),
+        }
+    }
+}
+
+/// A defect of the users or their files, with which the other users keep working.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Mistake {
+    /// A users file or web configuration file has become invalid. The process would not restart.
+    Settings(String),
+    /// A credential file is unreadable, or one of its credentials is not accepted.
+    Credential(String),
+    /// A credential file is empty, which may be intended.
+    EmptyFile(String),
+}
+
+impl Mistake {
+    /// Returns the description, which names the file and contains no credential.
+    pub fn text(&self) -> &str {
+        let (Self::Settings(text) | Self::Credential(text) | Self::EmptyFile(text)) = self;
+        text
     }
 }
 
@@ -46,8 +71,6 @@ pub(crate) struct Credentials {
     pub(crate) tokens: BTreeMap<Claim, (usize, Credential)>,
     /// The bcrypt hashes, by user name.
     pub(crate) passwords: BTreeMap<String, Vec<(String, Credential)>>,
-    /// The user and the time of removal of each claim that was valid recently.
-    retired: BTreeMap<Claim, (String, Instant)>,
 }
 
 /// Returns the counter of requests by user and credential.
@@ -60,51 +83,96 @@ pub(crate) fn request_counter() -> prometheus::Result<IntCounterVec> {
     IntCounterVec::new(options, &["user", "credential"])
 }
 
-/// Returns the lines of a user's credential file.
-fn read_lines(
+/// A kind of credential file.
+struct FileKind {
+    key: &'static str,
+    is_valid: fn(&str) -> bool,
+    requirement: &'static str,
+}
+
+const TOKENS: FileKind = FileKind {
+    key: "token_file",
+    is_valid: is_token,
+    requirement: "a token must have at least 16 ASCII characters, without spaces or enclosing quotes",
+};
+const HASHES: FileKind = FileKind {
+    key: "password_hash_file",
+    is_valid: is_bcrypt,
+    requirement: "each line must be a bcrypt hash",
+};
+
+fn is_token(text: &str) -> bool {
+    let is_quoted = text.starts_with(['"', '\'', '`']) && text.ends_with(&text[..1]);
+    text.len() >= MIN_TOKEN_LENGTH && text.bytes().all(|byte| byte.is_ascii_graphic()) && !is_quoted
+}
+
+/// Returns the valid credentials in a file of `user`. A comment starts with a word that starts with `#`.
+fn read_file(
     files: &mut Files,
-    user: &UserConfig,
-    key: &str,
-    path: &Path,
-) -> Result<Vec<String>, String> {
-    if user.name.is_empty() {
-        return Err(format!("the entry of `users` with {key} {} has no name", path.display()));
+    (user, path): (&str, &Path),
+    FileKind { key, is_valid, requirement }: &FileKind,
+    mistakes: &mut Vec<Mistake>,
+) -> Vec<String> {
+    let bytes = match files.read(path) {
+        Ok(bytes) => bytes,
+        Err(error) => {
+            mistakes.push(Mistake::Credential(format!("{key} of user {user:?}: {error}")));
+            return Vec::new();
+        }
+    };
+    let (text, file) =
+        (String::from_utf8_lossy(&bytes), format!("{key} {} of user {user:?}", path.display()));
+    let (mut valid, mut first_invalid) = (Vec::new(), None);
+    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+        let words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
+        match Vec::from_iter(words)[..] {
+            [] => {}
+            [word] if is_valid(word) => valid.push(word.to_owned()),
+            _ => first_invalid = first_invalid.or(Some(number)),
+        }
     }
-    let text = files.read_text(path)?;
-    Ok(text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect())
+    if let Some(number) = first_invalid {
+        let text = format!("line {number} of {file} is invalid: {requirement}");
+        mistakes.push(Mistake::Credential(text));
+    } else if valid.is_empty() {
+        mistakes.push(Mistake::EmptyFile(format!("{file} has no credentials")));
+    }
+    valid
 }
 
 impl Credentials {
-    /// Reads the files of `users`. `hashes` is `basic_auth_users` of the web configuration.
+    /// Reads the files of all users. A mistake in a file disables only the credentials that it concerns.
     pub(crate) fn read(
         files: &mut Files,
-        users: &[UserConfig],
-        hashes: BTreeMap<String, String>,
+        Settings { users, hashes, .. }: &Settings,
         requests: &IntCounterVec,
-    ) -> Result<Self, String> {
-        let (mut tokens, mut hashes) = (Vec::new(), Vec::from_iter(hashes));
-        for (index, user) in users.iter().enumerate() {
-            if let Some(path) = &user.token_file {
-                let lines = read_lines(files, user, "token_file", path)?;
-                if lines.is_empty() || lines.iter().any(|token| token.len() < MIN_TOKEN_LENGTH) {
-                    let path = path.display();
-                    return Err(format!(
-                        "invalid token_file {path}: each token must have at least {MIN_TOKEN_LENGTH} characters"
-                    ));
+        mistakes: &mut Vec<Mistake>,
+    ) -> Self {
+        let (mut tokens, mut hashes) = (BTreeMap::new(), Vec::from_iter(hashes.clone()));
+        let mut shared = BTreeSet::new();
+        let keys = users.iter().map(|user| &user.key).enumerate();
+        for (index, key) in keys.filter(|(_, key)| !key.name.is_empty()) {
+            if let Some(path) = &key.token_file {
+                for token in read_file(files, (&key.name, path), &TOKENS, mistakes) {
+                    let owner = &users[*tokens.entry(token.clone()).or_insert(index)].key.name;
+                    if *owner != key.name {
+                        mistakes.push(Mistake::Credential(format!(
+                            "token_file {} of user {:?} has a token of user {owner:?}; give each \
+                             user a separate token",
+                            path.display(),
+                            key.name
+                        )));
+                        shared.insert(token);
+                    }
                 }
-                tokens.extend(lines.into_iter().map(|token| (index, token)));
             }
-            if let Some(path) = &user.password_hash_file {
-                let lines = read_lines(files, user, "password_hash_file", path)?;
-                if lines.is_empty() || !lines.iter().all(|hash| is_bcrypt(hash)) {
-                    let path = path.display();
-                    return Err(format!(
-                        "invalid password_hash_file {path}: each line must be a bcrypt hash"
-                    ));
-                }
-                hashes.extend(lines.into_iter().map(|hash| (user.name.clone(), hash)));
+            if let Some(path) = &key.password_hash_file {
+                let lines = read_file(files, (&key.name, path), &HASHES, mistakes);
+                hashes.extend(lines.into_iter().map(|hash| (key.name.clone(), hash)));
             }
         }
+        // The holder of a shared token may be either user, so the token gets the rights of neither.
+        tokens.retain(|token, _| !shared.contains(token));
         let credential = |user: &str, secret: &str| {
             let digest = digest(&SHA256, secret.as_bytes());
             let start =
@@ -116,19 +184,15 @@ impl Credentials {
                 fingerprint,
             }
         };
-        let token = |(index, token): (usize, String)| {
-            (Claim::of_token(&token), (index, credential(&users[index].name, &token)))
+        let token = |(token, index): (String, usize)| {
+            (Claim::of_token(&token), (index, credential(&users[index].key.name, &token)))
         };
         let mut passwords = BTreeMap::<_, Vec<_>>::new();
         for (user, hash) in hashes {
             let credential = credential(&user, &hash);
             passwords.entry(user).or_default().push((hash, credential));
         }
-        Ok(Self {
-            tokens: tokens.into_iter().map(token).collect(),
-            passwords,
-            retired: BTreeMap::new(),
-        })
+        Self { tokens: tokens.into_iter().map(token).collect(), passwords }
     }
 
     fn all(&self) -> impl Iterator<Item = (Claim, &Credential)> {
@@ -139,33 +203,20 @@ impl Credentials {
         )
     }
 
-    /// Records that these credentials replace `previous`, and removes the obsolete counters.
-    pub(crate) fn succeed(&mut self, previous: &Self, requests: &IntCounterVec) {
-        let labels =
-            |credential: &Credential| [credential.user.clone(), credential.fingerprint.clone()];
-        let current: BTreeSet<_> = self.all().map(|(_, credential)| labels(credential)).collect();
-        self.retired.clone_from(&previous.retired);
-        self.retired.retain(|_, (_, at)| at.elapsed() < RETIRED_RETENTION);
-        for (claim, removed) in previous.all().filter(|(_, old)| !current.contains(&labels(old))) {
-            // The counter is absent if the file had the same line twice.
-            let _ = requests.remove_label_values(&labels(removed));
-            self.retired.insert(claim, (removed.user.clone(), Instant::now()));
-        }
+    /// Returns each claim with its user.
+    pub(crate) fn claims(&self) -> impl Iterator<Item = (Claim, &str)> {
+        self.all().map(|(claim, credential)| (claim, credential.user.as_str()))
     }
 
-    /// Returns the user to whom `claim` refers, or has referred recently.
-    pub(crate) fn known_user<'a>(&'a self, claim: &'a Claim) -> Option<&'a str> {
-        let current = match claim {
-            Claim::UserName(name) => self.passwords.contains_key(name).then_some(name),
-            Claim::TokenDigest(_) => self.tokens.get(claim).map(|(_, token)| &token.user),
+    /// Removes the counters of the credentials that only `previous` has.
+    pub(crate) fn remove_counters(&self, previous: &Self, requests: &IntCounterVec) {
+        let labels = |(_, credential): (Claim, &Credential)| {
+            [credential.user.clone(), credential.fingerprint.clone()]
         };
-        let retired = self.retired.get(claim).filter(|(_, at)| at.elapsed() < RETIRED_RETENTION);
-        current.or(retired.map(|(user, _)| user)).map(String::as_str)
-    }
-
-    /// Returns whether `name` has a token or a password.
-    pub(crate) fn has_user(&self, name: &str) -> bool {
-        self.passwords.contains_key(name)
-            || self.tokens.values().any(|(_, token)| token.user == name)
+        let current: BTreeSet<_> = self.all().map(labels).collect();
+        for removed in previous.all().map(labels).filter(|old| !current.contains(old)) {
+            // The counter is absent if the file had the same line twice.
+            let _ = requests.remove_label_values(&removed);
+        }
     }
 }

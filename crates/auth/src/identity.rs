@@ -77,12 +77,21 @@ impl Identity {
         }
         let all = tenants.iter().any(|tenant| tenant == "*");
         let tenants = tenants.iter().filter(|tenant| *tenant != "*");
+        if let Some(pattern) = tenants.clone().find(|tenant| tenant.contains('*')) {
+            let why = format!("{pattern:?} is a pattern; list each tenant, or * alone for all");
+            return Err(invalid("tenants", &why));
+        }
         let tenants = tenants.map(|id| TenantId::new(id)).collect::<Result<BTreeSet<_>, _>>();
         let tenants = tenants.map_err(|e| invalid("tenants", &e))?;
         let matchers = match matchers.as_str() {
             "" => Vec::new(),
-            text => parse_metric_selector(text, &Options::default())
-                .map_err(|e| invalid("matchers", &e))?,
+            text => match parse_metric_selector(text, &Options::default()) {
+                Ok(matchers) if matchers.is_empty() => {
+                    let why = "the selector is empty; remove the key to allow all series";
+                    return Err(invalid("matchers", &why));
+                }
+                parsed => parsed.map_err(|e| invalid("matchers", &e))?,
+            },
         };
         Labels::from_pairs(labels).map_err(|e| invalid("labels", &e))?;
         if let Some(reserved) = labels.keys().find(|label| label.starts_with("__")) {

@@ -1,4 +1,5 @@
 //! Authentication and authorization of HTTP requests: basic auth, static tokens and JWT.
+//! [`AccessPolicy`] decides for every listener whether a client needs credentials.
 //!
 //! ```text
 //! headers ─▶ Authenticator ─ basic  ─▶ PasswordVerifier          hashes from the web configuration
@@ -12,16 +13,23 @@ mod config;
 mod credentials;
 mod crypto;
 mod denials;
+#[cfg(test)]
+mod file_tests;
 mod identity;
 mod jwt;
 mod keys;
+mod owners;
 mod passwords;
+mod policy;
+mod settings;
 #[cfg(test)]
 mod tests;
 mod web;
 
 pub use authenticator::Authenticator;
 pub use config::{Config, JwtConfig, Section, UserConfig};
+pub use credentials::Mistake;
 pub use denials::DeniedWrites;
 pub use identity::{Identity, Right};
+pub use policy::AccessPolicy;
 pub use web::WebConfig;

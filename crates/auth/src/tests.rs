@@ -17,7 +17,7 @@ use varve_runtime::config::parse;
 use crate::{Authenticator, Config, Right, Section};
 
 /// Authenticates a request with one header and returns the user name or the error kind.
-async fn authenticate(
+pub(crate) async fn authenticate(
     authenticator: &Authenticator,
     name: &str,
     value: &str,
@@ -28,7 +28,7 @@ async fn authenticate(
     identity.map(|identity| identity.name.clone()).map_err(|e: Error| e.kind)
 }
 
-fn basic(user: &str, password: &str) -> String {
+pub(crate) fn basic(user: &str, password: &str) -> String {
     format!("Basic {}", STANDARD.encode(format!("{user}:{password}")))
 }
 
@@ -129,7 +129,9 @@ fn config_errors_name_the_invalid_key() {
         ("users: [{name: a, tenants: [a/b]}]", "tenants"),
         ("users: [{name: a, tenants: [a], matchers: 'up{'}]", "matchers"),
         ("users: [{name: a, tenants: [a], labels: {__name__: x}}]", "__name__"),
-        ("users: [{name: a, tenants: [a], token_file: /none}]", "/none"),
+        ("users: [{name: a, tenants: [a], matchers: '{}'}]", "matchers"),
+        ("users: [{name: a, tenants: [team-*]}]", "is a pattern"),
+        ("users: [{group: a, tenants: [a], token_file: /none}]", "/none has no name"),
         ("{jwt: {issuer: x, audience: y}}", "requires `users`"),
         ("{jwt: {issuer: x}, users: [{name: a, tenants: [a]}]}", "audience"),
         ("{jwt: {audience: x}, users: [{name: a, tenants: [a]}]}", "issuer"),
@@ -137,6 +139,10 @@ fn config_errors_name_the_invalid_key() {
     for (yaml, expected) in cases {
         let error = Authenticator::new(None, section(yaml)).err().unwrap_or_default();
         assert!(error.contains(expected), "{yaml}: {error}");
+    }
+    for empty in ["", "''", "' '"] {
+        let error = parse::<Config>(&format!("users: [{{matchers: {empty}}}]")).unwrap_err();
+        assert!(error.to_string().contains("expected a selector"), "{error}");
     }
 }
 
@@ -196,6 +202,10 @@ async fn jwt_cannot_impersonate_a_user_with_a_static_token() {
     let claims = json!({"iss": "me", "aud": "varve", "exp": seconds(600), "sub": "root"});
     let result = authenticate(&authenticator, "x-id-token", &signer.token("ES256", &claims)).await;
     assert_eq!(result, Err(ErrorKind::Forbidden));
+    std::fs::write(&token, "").unwrap();
+    let authenticator = Authenticator::new(None, section(&config.to_string())).unwrap().unwrap();
+    let result = authenticate(&authenticator, "x-id-token", &signer.token("ES256", &claims)).await;
+    assert_eq!(result, Err(ErrorKind::Forbidden), "the name of a disabled user stays reserved");
 }
 
 #[tokio::test]

@@ -46,9 +46,14 @@ impl WebConfig {
     /// Fails, naming the file, if it is unreadable or invalid, or if a password is not a bcrypt
     /// hash. The message does not contain the password.
     pub fn read(files: &mut Files, path: &Path) -> Result<Self, String> {
+        Self::parse(&files.read_text(path)?, path)
+    }
+
+    /// Parses `text`, which is the content of the file at `path`.
+    pub(crate) fn parse(text: &str, path: &Path) -> Result<Self, String> {
         let invalid =
             |cause: String| format!("invalid web configuration file {}: {cause}", path.display());
-        let config: Self = parse(&files.read_text(path)?).map_err(|e| invalid(e.to_string()))?;
+        let config: Self = parse(text).map_err(|e| invalid(e.to_string()))?;
         if let Some((user, _)) = config.basic_auth_users.iter().find(|(_, hash)| !is_bcrypt(hash)) {
             return Err(invalid(format!(
                 "the password of user {user:?} in basic_auth_users is not a bcrypt hash; create \

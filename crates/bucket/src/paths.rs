@@ -22,6 +22,7 @@
 //! __varve/unsuitable                            marker: the defects of the store, one per line
 //! __varve/retention/<hash>.json                 current or replaced retention settings
 //! __varve/scrub.json                            the progress of the verification of all blocks
+//! __varve/credential-owners.json                the users of current and removed credentials
 //! __varve/intents/<hash>/<name>                 pending creates of a single writer
 //! __varve/cluster/<name>                        the cluster table (docs/formats/cluster.md)
 //! __varve/has-cluster                           marker: the bucket has had a cluster
@@ -203,6 +204,11 @@ pub fn retention_of(node: &str) -> ObjectPath {
 /// Returns the path of the progress of the scrub, which verifies all blocks.
 pub fn scrub() -> ObjectPath {
     probe().join("scrub.json")
+}
+
+/// Returns the path of the list of the users to whom credentials belong or have belonged.
+pub fn credential_owners() -> ObjectPath {
+    probe().join("credential-owners.json")
 }
 
 /// Returns the directory of uploaded rule groups.

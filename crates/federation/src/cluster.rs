@@ -22,8 +22,12 @@ pub struct Federation {
     pub(crate) members: Vec<MemberLayout>,
     /// The selectors for local rule results, if `federation.label` is set.
     pub(crate) local_selectors: Option<LocalSelectors>,
+    pub(crate) has_users: Box<HasUsers>,
     calls: IntCounterVec,
 }
+
+/// Returns whether authentication is enabled, which can happen while the process runs.
+type HasUsers = dyn Fn() -> bool + Send + Sync;
 
 /// A remote cluster.
 pub(crate) struct Cluster {
@@ -35,11 +39,15 @@ pub(crate) struct Cluster {
 
 impl Federation {
     /// Creates the federation from its configuration, without connecting to any cluster. Returns
-    /// `None` if no clusters are configured.
+    /// `None` if no clusters are configured. `has_users` returns whether authentication is enabled.
     ///
     /// # Errors
     /// Fails if a setting is invalid or a file that it refers to cannot be read.
-    pub fn new(config: Config, registry: &Registry) -> Result<Option<Arc<Self>>, ConfigError> {
+    pub fn new(
+        config: Config,
+        has_users: Box<HasUsers>,
+        registry: &Registry,
+    ) -> Result<Option<Arc<Self>>, ConfigError> {
         config.validate()?;
         if config.clusters.is_empty() {
             return Ok(None);
@@ -68,7 +76,7 @@ impl Federation {
         let local_selectors =
             local_selectors.transpose().map_err(|e| ConfigError(e.to_string()))?;
         let members = MemberLayout::all(&config);
-        Ok(Some(Arc::new(Self { config, clusters, members, local_selectors, calls })))
+        Ok(Some(Arc::new(Self { config, clusters, members, local_selectors, has_users, calls })))
     }
 
     /// Counts a call to a cluster by outcome.

@@ -14,7 +14,6 @@ use varve_runtime::config::{HumanDuration, ListenAddress};
 use varve_tls::{ClientTls, ListenerTls};
 
 use crate::Timestamp;
-use crate::origin::TENANT_HEADER;
 
 /// Settings for querying remote clusters.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -56,7 +55,7 @@ pub struct StoreApiConfig {
     /// Listen address of the StoreAPI, such as `0.0.0.0:10901`. If empty, the StoreAPI is disabled.
     pub listen: Option<ListenAddress>,
     /// TLS settings for the StoreAPI listener, including the certificates used to authenticate
-    /// Thanos queriers.
+    /// Thanos queriers. With authentication, these settings must require client certificates.
     pub tls_server_config: ListenerTls,
     /// Mapping from values of the `THANOS-TENANT` request header to Varve tenants.
     pub tenants: BTreeMap<String, String>,
@@ -126,6 +125,11 @@ pub struct ClusterConfig {
     /// cluster, a tenant is only sent if this setting is present.
     #[serde(default)]
     pub tenant: Option<String>,
+    /// Local tenants whose queries read the cluster; `*` means all. With authentication, the default
+    /// is `anonymous` for a Prometheus or Thanos cluster, and for a Varve cluster with a fixed
+    /// `tenant`. Otherwise, the default is all tenants.
+    #[serde(default)]
+    pub tenants: Option<Vec<String>>,
     /// Timeout for each call to the cluster.
     #[serde(default = "default_timeout")]
     pub timeout: HumanDuration,
@@ -191,6 +195,7 @@ impl Config {
             ));
         }
         self.store_api.tenant_table()?;
+        self.clusters.iter().try_for_each(ClusterConfig::validate_tenants)?;
         let mut seen = BTreeSet::new();
         match self.clusters.iter().find(|cluster| !seen.insert(&cluster.url)) {
             Some(twice) => error(format!("duplicate URL {} in federation.clusters", twice.url)),
@@ -271,12 +276,6 @@ impl ClusterConfig {
     /// Returns the period that the cluster serves, if it has a time bound.
     pub(crate) fn bounds(&self) -> Option<TimeRange> {
         bounds(self.min_time.as_ref(), self.max_time.as_ref())
-    }
-
-    /// Returns whether all tenants read the same series from the cluster.
-    pub(crate) fn is_shared(&self) -> bool {
-        let has_header = self.headers.keys().any(|name| name.eq_ignore_ascii_case(TENANT_HEADER));
-        self.kind != Kind::Varve || self.tenant.is_some() || has_header
     }
 
     /// Returns the cluster's label value, or its URL if it has none.

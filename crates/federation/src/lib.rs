@@ -45,6 +45,7 @@ mod selector;
 mod shared;
 mod standard;
 mod subset;
+mod tenants;
 mod thanos;
 mod time_bounds;
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use varve_model::{TimeRange, TimeRanges};
+use varve_model::{TenantId, TimeRange, TimeRanges};
 use varve_promql::engine::Query;
 use varve_promql::source::{
     Delegate, Guests, Member, PartOutputs, SeriesSource, SourceLabel, Union,
@@ -54,22 +54,45 @@ impl MemberLayout {
         self.stores.contains(&None)
     }
 
-    /// Returns whether the store with the index `store` is among `stores`.
-    fn includes(&self, federation: &Federation, stores: Stores, store: usize) -> bool {
-        let is_shared =
-            self.stores[store].is_some_and(|at| federation.clusters[at].config.is_shared());
-        stores == Stores::All || is_shared == (stores == Stores::Shared)
+    /// Returns whether the store with the index `store` is among `stores`, and belongs to a tenant of
+    /// `request`.
+    fn includes(&self, request: &Request, stores: Stores, store: usize) -> bool {
+        let Some(at) = self.stores[store] else { return stores != Stores::Shared };
+        let (cluster, has_users) =
+            (&request.federation.clusters[at].config, (request.federation.has_users)());
+        request.origin.reads(cluster, has_users)
+            && (stores == Stores::All || cluster.is_shared(has_users) == (stores == Stores::Shared))
+    }
+
+    /// Returns the timeline of the member if only the remote clusters that pass `is_read` exist.
+    fn timeline_with(
+        &self,
+        config: &Config,
+        is_read: impl Fn(&ClusterConfig) -> bool,
+    ) -> Arc<Timeline> {
+        let remote = self.stores.iter().flatten().map(|at| &config.clusters[*at]);
+        if remote.clone().all(&is_read) {
+            return Arc::clone(&self.timeline);
+        }
+        // The local bounds leave times to the remote clusters. Without any, they would only hide samples.
+        let local_bounds = config.bounds().filter(|_| remote.clone().any(&is_read));
+        let bounds = |store: &Option<usize>| match store.map(|at| &config.clusters[at]) {
+            None => Some(local_bounds),
+            Some(cluster) => is_read(cluster).then(|| cluster.bounds()),
+        };
+        Arc::new(Timeline::of_present(&Vec::from_iter(self.stores.iter().map(bounds))))
     }
 
     /// Returns the periods in which each of `stores` serves `request`.
     pub(crate) fn timeline_of(&self, request: &Request, stores: Stores) -> Arc<Timeline> {
+        let (config, has_users) = (&request.federation.config, (request.federation.has_users)());
         let all = match request.options.local_history && self.is_local() {
             true => Arc::new(Timeline::new(&[None])),
-            false => Arc::clone(&self.timeline),
+            false => self.timeline_with(config, |cluster| request.origin.reads(cluster, has_users)),
         };
         match stores {
             Stores::All => all,
-            _ => Arc::new(all.restricted(|at| self.includes(&request.federation, stores, at))),
+            _ => Arc::new(all.restricted(|at| self.includes(request, stores, at))),
         }
     }
 
@@ -79,8 +102,7 @@ impl MemberLayout {
 
     /// Returns whether `request` reads a store of the member.
     fn is_read(&self, request: &Request) -> bool {
-        (0..self.stores.len())
-            .any(|at| self.includes(&request.federation, request.options.stores, at))
+        (0..self.stores.len()).any(|at| self.includes(request, request.options.stores, at))
     }
 
     /// Returns the member as one store. `own` provides the series of the local cluster.
@@ -129,21 +151,23 @@ impl MemberLayout {
 }
 
 impl Config {
-    /// Returns the times at which queries ignore the local cluster's own samples.
-    pub fn hidden_times(&self) -> TimeRanges {
-        TimeRanges::from(TimeRange::ALL).without(&self.local_timeline().times_of(0))
+    /// Returns the times at which the queries of `tenant` ignore the local cluster's own samples.
+    /// `has_users` is true if authentication is enabled.
+    pub fn hidden_times(&self, tenant: &TenantId, has_users: bool) -> TimeRanges {
+        let timeline =
+            self.local_timeline(|cluster| cluster.belongs_to(tenant.as_str(), has_users));
+        TimeRanges::from(TimeRange::ALL).without(&timeline.times_of(0))
     }
 
-    /// Returns the hidden times that a federated cluster serves instead of the local cluster.
+    /// Returns the times that a federated cluster serves instead of the local cluster, for any tenant.
     pub fn external_periods(&self) -> TimeRanges {
-        self.local_timeline().times_of_any(|store| store > 0).intersection(&self.hidden_times())
+        let timeline = self.local_timeline(|_| true);
+        timeline.times_of_any(|store| store > 0).without(&timeline.times_of(0))
     }
 
-    fn local_timeline(&self) -> Timeline {
-        let others = self.clusters.iter().filter(|other| other.label_value == self.label_value);
-        Timeline::new(&Vec::from_iter(
-            [self.bounds()].into_iter().chain(others.map(ClusterConfig::bounds)),
-        ))
+    fn local_timeline(&self, is_read: impl Fn(&ClusterConfig) -> bool) -> Arc<Timeline> {
+        let local = MemberLayout::all(self).into_iter().find(MemberLayout::is_local);
+        local.expect("the local cluster belongs to a member").timeline_with(self, is_read)
     }
 }
 

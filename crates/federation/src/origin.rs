@@ -3,6 +3,8 @@
 use reqwest::header::{HeaderMap, HeaderValue};
 use varve_model::TenantId;
 
+use crate::ClusterConfig;
+
 pub(crate) const TENANT_HEADER: &str = "X-Scope-OrgID";
 
 /// The origin of a request, as remote clusters see it.
@@ -28,6 +30,11 @@ impl Origin {
         });
         let tenants = Vec::from_iter(tenants.iter().map(TenantId::as_str)).join("|");
         Self { tenants, headers: headers.collect(), needs_all_labels: false }
+    }
+
+    /// Returns whether `cluster` belongs to one of the request's tenants.
+    pub(crate) fn reads(&self, cluster: &ClusterConfig, has_users: bool) -> bool {
+        self.tenants.split('|').any(|tenant| cluster.belongs_to(tenant, has_users))
     }
 
     /// Returns the forwarded headers together with the `configured` headers of a cluster. A client

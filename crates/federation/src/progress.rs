@@ -20,7 +20,7 @@ pub struct ClusterProgress {
     pub name: String,
     /// The name and the cluster's value of `federation.label`, if that label is set.
     pub label: Option<(String, String)>,
-    /// Whether the cluster returns the same series to all tenants.
+    /// Whether the cluster returns the same series to several tenants.
     pub is_shared: bool,
     /// The JSON of `/api/v1/senders/progress`, or `None` if the cluster lacks that route.
     pub json: Result<Option<serde_json::Value>, Error>,
@@ -33,7 +33,9 @@ impl Federation {
     pub fn progress<'a>(&'a self, origin: &'a Origin) -> BoxFuture<'a, Vec<ClusterProgress>> {
         let now = SystemClock.now_ms();
         let is_followed = |(at, cluster): &(usize, &Cluster)| {
-            cluster.config.kind == Kind::Varve && self.times_of(*at).0.contains(now)
+            cluster.config.kind == Kind::Varve
+                && origin.reads(&cluster.config, (self.has_users)())
+                && self.times_of(*at).0.contains(now)
         };
         let clusters = self.clusters.iter().enumerate().filter(is_followed);
         Box::pin(join_all(clusters.map(|(_, cluster)| self.progress_of(cluster, origin))))
@@ -57,7 +59,7 @@ impl Federation {
         ClusterProgress {
             is_unreachable: json.is_err() && cluster.breaker.outage().is_some(),
             json: json.map_err(failed),
-            is_shared: cluster.config.is_shared(),
+            is_shared: cluster.config.is_shared((self.has_users)()),
             label: (!label.is_empty()).then(|| (label.clone(), cluster.config.label_value.clone())),
             name,
         }

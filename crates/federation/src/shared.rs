@@ -1,4 +1,4 @@
-//! Clusters that return the same series to all tenants, in a request for several tenants.
+//! Clusters that return the same series to several tenants, in a request for several tenants.
 //!
 //! Such a request reads the *shared* clusters once, and their series get no tenant label. A shared
 //! cluster can have the same label value as the stores of the tenants, for example during a migration.
@@ -10,7 +10,7 @@ use std::sync::Arc;
 use futures::future::{BoxFuture, FutureExt, try_join};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_model::rollup::Copies;
-use varve_model::{Error, Labels, Matcher, TENANT_LABEL, TimeRange, TimeRanges};
+use varve_model::{Error, Labels, Matcher, TENANT_LABEL, TenantId, TimeRange, TimeRanges};
 use varve_promql::engine::Query;
 use varve_promql::source::{
     Delegate, Estimate, MemoryBudget, PartOutputs, Rollups, SelectRequest, Selection, SeriesBatch,
@@ -34,14 +34,16 @@ pub enum Stores {
     All,
     /// The stores that have separate series for each tenant.
     OfTenant,
-    /// The clusters that return the same series to all tenants.
+    /// The clusters that return the same series to several tenants.
     Shared,
 }
 
 impl Federation {
-    /// Returns whether a cluster returns the same series to all tenants.
-    pub fn has_shared_clusters(&self) -> bool {
-        self.clusters.iter().any(|cluster| cluster.config.is_shared())
+    /// Returns whether a cluster that several tenants share belongs to one of `tenants`.
+    pub fn has_shared_clusters(&self, tenants: &[TenantId]) -> bool {
+        let has_users = (self.has_users)();
+        let mut shared = self.config.clusters.iter().filter(|one| one.is_shared(has_users));
+        shared.any(|one| tenants.iter().any(|tenant| one.belongs_to(tenant.as_str(), has_users)))
     }
 }
 

@@ -87,6 +87,7 @@ impl Endpoint {
             kind: Kind::Prometheus,
             url,
             tenant: None,
+            tenants: None,
             timeout: HumanDuration(READ_TIMEOUT),
             headers,
             ca_file,

@@ -48,7 +48,7 @@ pub(super) fn services() -> Services {
         delivery,
         tenant_header: Default::default(),
         tenant_from_basic_auth: true,
-        authenticator: None,
+        access: varve_auth::AccessPolicy::new(None, Default::default(), true).expect("no files"),
         path_prefix: "/varve".to_owned(),
         cors_origins: Vec::new(),
         allowed_hosts: Vec::new(),

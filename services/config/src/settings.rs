@@ -104,8 +104,8 @@ pub struct Config {
 #[serde(deny_unknown_fields, default)]
 pub struct ServerConfig {
     /// Listen address of the HTTP API, such as `:9009` or `localhost:9009`. If empty, Varve listens
-    /// on port 9009 of 127.0.0.1 and, with a remote bucket, of the network interface that connects
-    /// to the bucket.
+    /// on port 9009 of 127.0.0.1. With authentication and a remote bucket, it also listens on the
+    /// network interface that connects to the bucket.
     #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
     pub http_listen: Option<ListenAddress>,
     /// Listen address for gRPC between Varve processes. If empty, Varve listens on the network
@@ -153,6 +153,10 @@ pub struct ServerConfig {
     /// Whether the `delete_series` and `clean_tombstones` endpoints are enabled, like Prometheus'
     /// `--web.enable-admin-api`.
     pub admin_api: bool,
+    /// Whether all clients may change the cluster, and read profiles and the configuration, while
+    /// authentication is disabled. By default, only direct loopback clients may. Deletions also need
+    /// `server.admin_api`.
+    pub remote_admin: bool,
     /// Maximum age of an HTTP connection. An older connection is closed after its next response, so
     /// that a load balancer can move senders to new processes. The age is randomly reduced by up to
     /// 25% for each connection. 0 disables the limit.
@@ -251,10 +255,11 @@ impl Default for ServerConfig {
             tenant_header: varve_api::TenantHeader::default(),
             tenant_from_basic_auth: false,
             path_prefix: String::new(),
-            cors_origins: vec![varve_api::AllowedOrigin::any()],
+            cors_origins: Vec::new(),
             allowed_hosts: Vec::new(),
             trusted_proxies: Vec::new(),
             admin_api: false,
+            remote_admin: false,
             max_connection_age: HumanDuration::from_secs(5 * 60),
             warm_up_timeout: HumanDuration::from_secs(5),
             shutdown_timeout: HumanDuration::from_secs(60),

@@ -137,10 +137,11 @@ impl Service {
             )
         };
         let (mut stores, mut shared_clusters) = (Stores::All, None);
-        if tenants.len() > 1 && federation.has_shared_clusters() {
+        if tenants.len() > 1 {
             let mut readable: Vec<_> = tenants.iter().map(|one| one.tenant.clone()).collect();
             readable.retain(|tenant| !access.rejects(TENANT_LABEL, tenant.as_str()));
-            shared_clusters = (!readable.is_empty()).then(|| request(&readable, Stores::Shared));
+            let has_shared = federation.has_shared_clusters(&readable);
+            shared_clusters = has_shared.then(|| request(&readable, Stores::Shared));
             stores = Stores::OfTenant;
         }
         for one in &mut tenants {

@@ -89,9 +89,11 @@ pub struct Deps {
 pub struct Federation {
     /// The label that queries add to the local series.
     pub label: MemberLabel,
-    /// The times at which queries ignore the local samples.
-    pub hidden_times: TimeRanges,
+    /// Returns the times at which the queries of a tenant ignore the local samples.
+    pub hidden_times: Box<HiddenTimes>,
 }
+
+type HiddenTimes = dyn Fn(&TenantId) -> TimeRanges + Send + Sync;
 
 /// Evaluates the rule groups that this node owns, and serves the rules API for all groups.
 pub struct Ruler {

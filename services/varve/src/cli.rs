@@ -94,10 +94,14 @@ pub(crate) struct RunFlags {
     #[arg(long, env = "VARVE_DATA_DIR")]
     data_dir: Option<PathBuf>,
     /// Listen address of the HTTP API, such as :9009 or localhost:9009 [default: port 9009 on
-    /// 127.0.0.1 and, with a remote bucket, on the network interface used to connect to the
-    /// bucket].
+    /// 127.0.0.1 and, with authentication and a remote bucket, on the network interface used to
+    /// connect to the bucket].
     #[arg(long, env = "VARVE_HTTP_LISTEN")]
     http_listen: Option<ListenAddress>,
+    /// Let all clients change the cluster, and read profiles and the configuration, while
+    /// authentication is disabled. Sets server.remote_admin.
+    #[arg(long, env = "VARVE_REMOTE_ADMIN")]
+    remote_admin: bool,
     /// Listen address for gRPC between Varve processes [default: port 9095, or a free port if 9095
     /// is in use, on the network interface used to connect to the bucket].
     #[arg(long, env = "VARVE_GRPC_LISTEN")]
@@ -233,6 +237,7 @@ impl RunFlags {
         if let Some(address) = &self.http_listen {
             config.server.http_listen = Some(address.clone());
         }
+        config.server.remote_admin |= self.remote_admin;
         if let Some(address) = &self.grpc_listen {
             config.server.grpc_listen = Some(address.clone());
         }

@@ -182,7 +182,7 @@ async fn run_node(
         pool: Arc::new(pool),
         local_network,
         registry,
-        authenticator: None,
+        access: Default::default(),
         alert_observer: Some(alertmanager),
         rule_querier: FaultyQuerier::wrap,
     };

@@ -75,7 +75,7 @@ impl Servers {
                 _ => "varve",
             };
             let max_time = store.is_bounded.then_some(&switch);
-            json!({"label_value": store.region, "kind": kind, "url": self.url(at), "max_time": max_time})
+            json!({"label_value": store.region, "kind": kind, "url": self.url(at), "max_time": max_time, "tenants": ["*"]})
         };
         let mut config = varve_config(topology);
         config["federation"] = json!({

@@ -10,7 +10,7 @@ use axum::middleware::Next;
 use axum::response::Response;
 use http::{Method, Uri};
 use parking_lot::Mutex;
-use varve_auth::{Authenticator, Right};
+use varve_auth::{AccessPolicy, Right};
 use varve_runtime::Clock;
 
 use crate::permission::{Permission, Permissions};
@@ -28,7 +28,7 @@ const CLIENT_CLOSED: u16 = 499;
 /// State of the [`audit`] middleware.
 pub(crate) struct Auditor {
     pub(crate) permissions: Arc<Permissions>,
-    pub(crate) authenticator: Option<Arc<Authenticator>>,
+    pub(crate) access: AccessPolicy,
     pub(crate) trusted_proxies: Vec<Network>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) denials: Mutex<Denials>,
@@ -72,10 +72,8 @@ struct Entry {
 impl Entry {
     /// Returns whether the request was rejected, or ended before it was authenticated.
     fn is_denied(&self) -> bool {
-        let needs_user = || {
-            self.permission != Permission::Public
-                && self.auditor.authenticator.as_ref().is_some_and(|auth| auth.is_enabled())
-        };
+        let needs_user =
+            || self.permission != Permission::Public && self.auditor.access.users().is_some();
         matches!(self.status, 401 | 403)
             || (self.method != Method::OPTIONS && self.record.user().is_none() && needs_user())
     }

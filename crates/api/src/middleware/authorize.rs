@@ -7,11 +7,12 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::header::WWW_AUTHENTICATE;
 use http::{HeaderValue, StatusCode};
-use varve_auth::{Authenticator, Right};
+use varve_auth::{AccessPolicy, Right};
 
-use crate::permission::{Permission, Permissions};
+use crate::permission::{Permission, Permissions, is_control_request};
 use crate::request::audit_record::AuditRecord;
 use crate::request::body::drain;
+use crate::request::peer::is_direct_loopback;
 use crate::request::tenant::record_requested_tenant;
 use crate::response::envelope::ApiError;
 
@@ -21,7 +22,7 @@ const MAX_DRAIN_BYTES: usize = 1 << 20;
 
 /// State of the [`authorize`] middleware.
 pub(crate) struct Authorizer {
-    pub(crate) authenticator: Arc<Authenticator>,
+    pub(crate) access: AccessPolicy,
     pub(crate) permissions: Arc<Permissions>,
 }
 
@@ -34,10 +35,18 @@ pub(crate) async fn authorize(
     next: Next,
 ) -> Response {
     let permission = authorizer.permissions.required(&request);
-    let authenticator = &authorizer.authenticator;
-    if permission == Permission::Public || !authenticator.is_enabled() {
+    if permission == Permission::Public {
         return next.run(request).await;
     }
+    let Some(authenticator) = authorizer.access.users() else {
+        if permission.is_admin()
+            && is_control_request(&request)
+            && let Err(error) = authorizer.access.check_control(is_direct_loopback(&request))
+        {
+            return reject(request, error.into()).await;
+        }
+        return next.run(request).await;
+    };
     let is_write = permission == Permission::Tenant(Right::Write);
     let identity = match authenticator.identify(request.headers()).await {
         Ok(identity) => identity,

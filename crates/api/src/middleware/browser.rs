@@ -11,15 +11,15 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN,
-    ACCESS_CONTROL_EXPOSE_HEADERS, HOST, ORIGIN, VARY,
+    ACCESS_CONTROL_EXPOSE_HEADERS, ORIGIN, VARY,
 };
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use varve_auth::Authenticator;
+use varve_auth::AccessPolicy;
 use varve_service::Caller;
 
 use super::authorize::reject;
 use crate::permission::{Permission, Permissions};
-use crate::request::peer::Peer;
+use crate::request::peer::{Peer, authority, host_name};
 use crate::request::tenant::TenantSources;
 use crate::response::envelope::ApiError;
 use crate::services::{AllowedHost, AllowedOrigin};
@@ -30,7 +30,7 @@ const PRIVATE_DOMAINS: [&str; 2] = ["localhost", "internal"];
 /// State of the [`guard`] middleware.
 pub(crate) struct BrowserGuard {
     pub(crate) permissions: Arc<Permissions>,
-    pub(crate) authenticator: Option<Arc<Authenticator>>,
+    pub(crate) access: AccessPolicy,
     pub(crate) tenant_sources: TenantSources,
     pub(crate) origins: Vec<AllowedOrigin>,
     pub(crate) hosts: Vec<AllowedHost>,
@@ -91,15 +91,10 @@ impl BrowserGuard {
     fn check_host(&self, request: &Request) -> Result<(), String> {
         let is_loopback =
             request.extensions().get::<Peer>().is_some_and(|peer| peer.is_loopback_listener);
-        if !is_loopback || self.authenticator.as_ref().is_some_and(|auth| auth.is_enabled()) {
+        if !is_loopback || self.access.users().is_some() {
             return Ok(());
         }
-        let authority = authority(request);
-        let name = match authority.strip_prefix('[') {
-            Some(bracketed) => bracketed.split(']').next(),
-            None => authority.split(':').next(),
-        };
-        let name = name.unwrap_or_default().to_ascii_lowercase();
+        let name = host_name(request);
         let is_private = name.parse::<IpAddr>().is_ok()
             || name.rsplit_once('.').is_none_or(|(_, domain)| PRIVATE_DOMAINS.contains(&domain));
         if is_private || self.hosts.iter().any(|host| ["*", &name].contains(&host.as_str())) {
@@ -110,17 +105,6 @@ impl BrowserGuard {
              server.allowed_hosts"
         ))
     }
-}
-
-/// Returns the host and port that the client has requested.
-fn authority(request: &Request) -> &str {
-    let header = || request.headers().get(HOST)?.to_str().ok();
-    request
-        .uri()
-        .authority()
-        .map(|authority| authority.as_str())
-        .or_else(header)
-        .unwrap_or_default()
 }
 
 /// Checks that a request is not from a page of another origin, or only follows a link.

@@ -2,7 +2,9 @@
 
 use std::net::IpAddr;
 
+use axum::extract::Request;
 use http::HeaderMap;
+use http::header::HOST;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
@@ -48,6 +50,44 @@ impl Peer {
         }
         client
     }
+}
+
+/// Returns whether a request comes from this machine, and shows no sign of a proxy. A web page whose
+/// own name resolves to the loopback address is not local either.
+pub(crate) fn is_direct_loopback(request: &Request) -> bool {
+    let is_loopback = |address: IpAddr| address.to_canonical().is_loopback();
+    let is_of_proxy = |name: &str| {
+        name.starts_with("x-forwarded-") || matches!(name, "forwarded" | "via" | "x-real-ip")
+    };
+    let host = host_name(request);
+    let is_own_host = match host.parse::<IpAddr>() {
+        Ok(address) => is_loopback(address) || address.is_unspecified(),
+        Err(_) => host.is_empty() || host == "localhost",
+    };
+    request.extensions().get::<Peer>().is_some_and(|peer| is_loopback(peer.address))
+        && is_own_host
+        && !request.headers().keys().any(|name| is_of_proxy(name.as_str()))
+}
+
+/// Returns the host and port that the client has requested.
+pub(crate) fn authority(request: &Request) -> &str {
+    let header = || request.headers().get(HOST)?.to_str().ok();
+    request
+        .uri()
+        .authority()
+        .map(|authority| authority.as_str())
+        .or_else(header)
+        .unwrap_or_default()
+}
+
+/// Returns the requested host in lowercase, without a port or brackets.
+pub(crate) fn host_name(request: &Request) -> String {
+    let authority = authority(request);
+    let name = match authority.strip_prefix('[') {
+        Some(bracketed) => bracketed.split(']').next(),
+        None => authority.split(':').next(),
+    };
+    name.unwrap_or_default().to_ascii_lowercase()
 }
 
 /// Parses an address. Some load balancers add the port.

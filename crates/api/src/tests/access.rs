@@ -1,12 +1,11 @@
 //! Tests for authentication and authorization on every route.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use axum::Router;
 use axum::body::Body;
 use http::{Method, Request};
-use varve_auth::{Authenticator, Config, Right, Section, UserConfig};
+use varve_auth::{AccessPolicy, Config, Right, Section, UserConfig};
 
 use super::fakes::{CallLog, fixture_with};
 use super::{TestResponse, example_path, send};
@@ -53,8 +52,8 @@ fn auth_fixture(users: &[(&str, UserConfig)]) -> AuthFixture {
     };
     let inline = Config { users: users.iter().map(user).collect(), jwt: None };
     let section = Section { file: None, inline };
-    let authenticator = Authenticator::new(None, section).unwrap().map(Arc::new);
-    let (router, calls) = fixture_with(|services| services.authenticator = authenticator);
+    let access = AccessPolicy::new(None, section, true).unwrap();
+    let (router, calls) = fixture_with(|services| services.access = access);
     AuthFixture { router, calls, _dir: dir }
 }
 

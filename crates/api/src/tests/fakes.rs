@@ -92,9 +92,9 @@ fn fixture_with_engine(
         delivery,
         tenant_header: TenantHeader::default(),
         tenant_from_basic_auth: false,
-        authenticator: None,
+        access: varve_auth::AccessPolicy::new(None, Default::default(), true).unwrap(),
         path_prefix: String::new(),
-        cors_origins: vec![crate::AllowedOrigin::any()],
+        cors_origins: vec!["*".to_owned().try_into().unwrap()],
         allowed_hosts: Vec::new(),
         trusted_proxies: Vec::new(),
     };

@@ -3,6 +3,7 @@
 mod access;
 mod browser;
 mod cardinality;
+mod control;
 mod cost;
 mod deletions;
 mod delivery;

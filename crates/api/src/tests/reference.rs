@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::openapi::{document, operations};
-use crate::permission::Permission;
+use crate::permission::{Permission, is_control};
 use crate::routes::{Endpoint, Route, routes};
 
 const INTRODUCTION: &str = r#"# HTTP API
@@ -23,7 +23,7 @@ Varve implements the [Prometheus HTTP API](https://prometheus.io/docs/prometheus
 - **Responses.** Unless noted otherwise, responses use the JSON envelope of Prometheus, with `status` and either `data` or `errorType` and `error`.
 - **Roles.** A process returns 404 for the routes of roles that it does not run, and 503 while a role is starting. Rules, Pushgateway and sender routes require the querier or ruler role.
 
-Permissions apply only if authentication is enabled:
+Without authentication, routes marked "loopback" accept only [direct loopback clients](../operations/security.md#access-without-authentication). With authentication, these permissions apply:
 
 | Permission | Requirement |
 |---|---|
@@ -91,7 +91,9 @@ fn render_route(out: &mut String, route: &Route, variants: &[&Value], document: 
         Endpoint::Process(_) | Endpoint::Ui(_) => "",
     };
     let permission = describe(route.permission.for_method(&route.methods[0]));
-    writeln!(out, "\nPermission: {permission}.{role}").unwrap();
+    let is_closed = route.permission.is_admin() && is_control(route.path, &route.methods[0]);
+    let loopback = if is_closed { ", loopback" } else { "" };
+    writeln!(out, "\nPermission: {permission}{loopback}.{role}").unwrap();
     let parameters = parameters(variants, document);
     if !parameters.is_empty() {
         out.push_str("\n| Parameter | Description |\n|---|---|\n");

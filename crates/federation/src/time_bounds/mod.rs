@@ -31,11 +31,20 @@ struct Period {
 impl Timeline {
     /// Creates the timeline of stores with the given bounds.
     pub(crate) fn new(bounds: &[Option<TimeRange>]) -> Self {
-        let bounded: TimeRanges = bounds.iter().flatten().copied().collect();
+        Self::of_present(&Vec::from_iter(bounds.iter().copied().map(Some)))
+    }
+
+    /// Creates the timeline of stores with the given bounds. A store that is `None` serves nothing, and
+    /// takes no time away from the others.
+    pub(crate) fn of_present(stores: &[Option<Option<TimeRange>>]) -> Self {
+        let bounded: TimeRanges = stores.iter().flatten().flatten().copied().collect();
         let remaining = TimeRanges::from(TimeRange::ALL).without(&bounded);
-        let times =
-            |own: &Option<TimeRange>| own.map_or_else(|| remaining.clone(), TimeRanges::from);
-        Self::of_times(&Vec::from_iter(bounds.iter().map(times)))
+        let times = |store: &Option<Option<TimeRange>>| match store {
+            None => TimeRanges::EMPTY,
+            Some(None) => remaining.clone(),
+            Some(Some(bounds)) => TimeRanges::from(*bounds),
+        };
+        Self::of_times(&Vec::from_iter(stores.iter().map(times)))
     }
 
     /// Creates the timeline of stores that serve the given times.

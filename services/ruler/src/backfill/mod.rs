@@ -102,7 +102,7 @@ impl Ruler {
 
         let loaded = self.group_definitions(&tenant).await;
         let rules = self.select_rules(&tenant, &request, &loaded, &mut report)?;
-        self.check_visible(&rules, range)?;
+        self.check_visible(&tenant, &rules, range)?;
         let stages = stages::plan(rules, &mut report)?;
         if request.replace {
             self.check_replaceable(&stages.concat(), &loaded)?;
@@ -122,10 +122,15 @@ impl Ruler {
 
     /// Checks that no time bound would hide the results for the slots in `range`. Later rules could not
     /// read such results either.
-    fn check_visible(&self, rules: &[Arc<SelectedRule>], range: TimeRange) -> Result<(), Error> {
+    fn check_visible(
+        &self,
+        tenant: &TenantId,
+        rules: &[Arc<SelectedRule>],
+        range: TimeRange,
+    ) -> Result<(), Error> {
         let Some(federation) = &self.deps.federation else { return Ok(()) };
         let timestamps = rules.iter().map(|rule| rule.sample_range(range));
-        let hidden = federation.hidden_times.intersection(&timestamps.collect());
+        let hidden = (federation.hidden_times)(tenant).intersection(&timestamps.collect());
         let Some(TimeRange { start, end }) =
             hidden.as_slice().iter().copied().reduce(TimeRange::hull)
         else {

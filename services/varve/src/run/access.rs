@@ -1,13 +1,10 @@
 //! TLS and authentication for the listeners of this process.
 
-use std::sync::Arc;
-
-use varve_auth::{Authenticator, DeniedWrites, WebConfig};
+use varve_auth::{AccessPolicy, DeniedWrites, Mistake, WebConfig};
 use varve_config::Config;
 use varve_tls::{Acceptor, Connector};
 use varve_wire::v1::ClusterProblem;
 
-use super::listen::Listeners;
 use crate::cli::Failure;
 
 /// The TLS configuration of this process. `None` means plaintext.
@@ -38,30 +35,44 @@ impl TlsEndpoints {
     }
 }
 
-/// Returns the authenticator of the HTTP API, or `None` if authentication is not configured.
-///
-/// Logs a warning for each non-loopback listener that accepts unauthenticated requests.
-pub(super) fn authenticator(
-    config: &Config,
-    listeners: &Listeners,
-) -> Result<Option<Arc<Authenticator>>, Failure> {
-    let authenticator =
-        Authenticator::new(config.server.web_config_file.clone(), config.auth.clone());
-    let authenticator = authenticator.map_err(|e| format!("auth: {e}"))?;
-    if authenticator.as_ref().is_none_or(|auth| !auth.is_enabled()) {
-        for listener in &listeners.http {
-            let address = listener.local_addr()?;
-            if !address.ip().is_loopback() {
-                tracing::warn!(%address, "authentication is disabled: any client that reaches this address can read, \
-                     write and delete all data; configure auth.inline.users or auth.file");
-            }
-        }
+/// Returns the access rules of all listeners.
+pub(super) fn policy(config: &Config) -> Result<AccessPolicy, String> {
+    let (web, auth) = (config.server.web_config_file.clone(), config.auth.clone());
+    AccessPolicy::new(web, auth, config.server.remote_admin).map_err(|e| format!("auth: {e}"))
+}
+
+/// Returns the problems with this process's users.
+pub(super) fn problems(access: &AccessPolicy) -> Vec<ClusterProblem> {
+    let Some(users) = access.authenticator() else { return Vec::new() };
+    let mistakes = users.mistakes().into_iter().map(mistake_problem);
+    mistakes.chain(users.denied_writes().into_iter().map(denial_problem)).collect()
+}
+
+fn mistake_problem(mistake: Mistake) -> ClusterProblem {
+    let is_notice = matches!(mistake, Mistake::EmptyFile(_));
+    let (impact, remedy) = match mistake {
+        Mistake::Settings(_) => (
+            "users keep their last valid permissions, and the process would fail to restart",
+            "fix the file, and verify it with `varve config check`",
+        ),
+        Mistake::Credential(_) => (
+            "requests with the affected credentials are denied",
+            "fix the file, and verify it with `varve config check`",
+        ),
+        Mistake::EmptyFile(_) => ("the user is disabled", "add a credential, or remove the user"),
+    };
+    ClusterProblem {
+        summary: mistake.text().to_owned(),
+        impact: impact.to_owned(),
+        remedy: remedy.to_owned(),
+        group: if is_notice { "" } else { "user files have mistakes" }.to_owned(),
+        is_notice,
+        ..ClusterProblem::default()
     }
-    Ok(authenticator.map(Arc::new))
 }
 
 /// Returns the problem for the recently denied writes of one user.
-pub(super) fn denial_problem(DeniedWrites { user, is_forbidden }: DeniedWrites) -> ClusterProblem {
+fn denial_problem(DeniedWrites { user, is_forbidden }: DeniedWrites) -> ClusterProblem {
     let is_notice = user.is_none();
     let client = user.map_or("an unknown client".to_owned(), |user| format!("user {user}"));
     let (cause, remedy) = match is_forbidden {

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use prometheus::Registry;
 use tokio::sync::watch;
 use tokio::task::JoinError;
-use varve_auth::Authenticator;
+use varve_auth::AccessPolicy;
 use varve_bucket::BucketProblem;
 use varve_bucket::catalog::{Catalog, Receipt};
 use varve_cluster::{Cluster, Pool, Topology};
@@ -54,7 +54,7 @@ pub(crate) struct ProcessAdmin {
     pub(crate) topology: Slot<watch::Receiver<Arc<Topology>>>,
     pub(crate) pool: Arc<Pool>,
     pub(crate) registry: Registry,
-    pub(crate) authenticator: Option<Arc<Authenticator>>,
+    pub(crate) access: AccessPolicy,
     pub(crate) past_deletions: PastDeletions,
     pub(crate) trace_export: ExportStatus,
     pub(crate) ready: AtomicBool,
@@ -296,7 +296,6 @@ impl ProcessAdmin {
                 }
             });
         let tasks = self.cluster.get().into_iter().flat_map(|c| tasks::problems(&c.label()));
-        let denied = self.authenticator.iter().flat_map(|users| users.denied_writes());
         own.into_iter()
             .flatten()
             .chain(self.catalog.get().and_then(|c| super::suitability::problem(c.bucket())))
@@ -304,7 +303,7 @@ impl ProcessAdmin {
             .chain(tasks)
             .chain(compactor)
             .chain(limited)
-            .chain(denied.map(super::access::denial_problem))
+            .chain(super::access::problems(&self.access))
             .chain(self.tenant_manager.get().and_then(|manager| manager.upgrade()?.problem()))
             .chain(self.federation.get().into_iter().flat_map(|all| all.problems()))
             .chain(rule_problems)

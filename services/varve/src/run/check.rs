@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use prometheus::Registry;
-use varve_auth::{Authenticator, WebConfig};
+use varve_auth::{AccessPolicy, Mistake, WebConfig};
 use varve_config::{Config, Role};
 use varve_distributor::{Limits, Overrides};
 use varve_federation::Federation;
@@ -26,8 +26,16 @@ use crate::cli::{Failure, print_warning};
 /// Returns all errors, one per line. They include the mistakes with which a server still starts.
 pub(crate) fn check_config(config: &Config) -> Result<(), Failure> {
     let overrides = config.overrides(&mut Files::default(), print_warning);
-    let mut errors = startup_errors(config, &overrides)?;
+    let (mut errors, of_users) = startup_errors(config, &overrides)?;
     errors.extend(mistakes(config, &overrides));
+    for mistake in of_users {
+        let text = format!("auth: {}", mistake.text());
+        match mistake {
+            // An empty file is the way to disable a user.
+            Mistake::EmptyFile(_) => print_warning(&config.variables.redact(&text)),
+            _ => errors.push(text),
+        }
+    }
     if config.has(Role::Ruler) {
         // An unreadable file affects only the alerts of its tenant, so it is not an error.
         let unreadable = overrides.iter().flat_map(super::alertmanagers::file_errors);
@@ -51,8 +59,10 @@ pub(crate) fn check_config(config: &Config) -> Result<(), Failure> {
 pub(super) fn check_startup(config: &Config) -> Result<(), Failure> {
     // The server logs the warnings of the limits file when it starts to watch the file.
     let overrides = config.overrides(&mut Files::default(), |_| {});
-    report(config, &startup_errors(config, &overrides)?)?;
-    for mistake in mistakes(config, &overrides) {
+    let (errors, of_users) = startup_errors(config, &overrides)?;
+    report(config, &errors)?;
+    let of_users = of_users.iter().map(|mistake| format!("auth: {}", mistake.text()));
+    for mistake in mistakes(config, &overrides).into_iter().chain(of_users) {
         tracing::warn!("{}", config.variables.redact(&mistake));
     }
     Ok(())
@@ -67,11 +77,11 @@ fn report(config: &Config, errors: &[String]) -> Result<(), Failure> {
     Err(config.variables.redact(&message).into())
 }
 
-/// Returns the errors with which a server cannot start.
+/// Returns the errors with which a server cannot start, and the mistakes in credential files.
 fn startup_errors(
     config: &Config,
     overrides: &Result<Overrides, String>,
-) -> Result<Vec<String>, Failure> {
+) -> Result<(Vec<String>, Vec<Mistake>), Failure> {
     // Some loaders spawn tasks. This runtime accepts the tasks, and is dropped without running them.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let _context = runtime.enter();
@@ -87,7 +97,9 @@ fn startup_errors(
     let is_web_invalid = web_error.is_some();
     record("server.web_config_file", web_error);
     let web = config.server.web_config_file.clone().filter(|_| !is_web_invalid);
-    record("auth", Authenticator::new(web, config.auth.clone()).err());
+    let access = AccessPolicy::new(web, config.auth.clone(), config.server.remote_admin);
+    record("auth", access.as_ref().err().cloned());
+    let access = access.unwrap_or_default();
     let peers = &config.rpc.tls;
     if peers.is_enabled() {
         record("rpc.tls", peers.acceptor().and_then(|_| peers.connector()).err());
@@ -105,6 +117,8 @@ fn startup_errors(
     }
     if config.has(Role::Querier) && config.federation.store_api.listen.is_some() {
         record("federation.store_api.tls_server_config", store_api::acceptor(config).err());
+        let bypass = access.check_listener(&config.federation.store_api.tls_server_config).err();
+        record("federation.store_api.listen", bypass.map(|error| error.message));
     }
     // Both roles create a querier and the services of the ruler.
     if config.has(Role::Querier) || config.has(Role::Ruler) {
@@ -114,10 +128,11 @@ fn startup_errors(
             "ruler.alerting",
             &config.ruler.alerting.alertmanagers,
         ));
-        let federation = Federation::new(config.federation.clone(), &Registry::new());
+        let federation =
+            Federation::new(config.federation.clone(), Box::new(|| false), &Registry::new());
         errors.extend(federation.err().map(|error| error.to_string()));
     }
-    Ok(errors)
+    Ok((errors, access.authenticator().map(|users| users.mistakes()).unwrap_or_default()))
 }
 
 /// Returns an error if a file is in the place of `dir` or of one of its parents. Permissions are

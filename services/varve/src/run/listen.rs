@@ -1,11 +1,13 @@
 //! The listen addresses and the advertised address of a process.
 //!
-//! By default, a process listens on loopback. With a remote bucket, it also listens on the network
-//! interface used to connect to the bucket, so that other nodes can connect to it.
+//! By default, a process listens on loopback. With a remote bucket, other nodes connect to it on the
+//! network interface that reaches the bucket. HTTP clients can use that interface only if they need
+//! credentials.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use tokio::net::{TcpListener, UdpSocket};
+use varve_auth::AccessPolicy;
 use varve_bucket::endpoint;
 use varve_cluster::Address;
 use varve_config::{Config, Role};
@@ -35,13 +37,9 @@ impl Listeners {
     ///
     /// # Errors
     /// Fails if an address cannot be resolved or bound. The message names the setting.
-    pub(super) async fn bind(config: &Config) -> Result<Self, Failure> {
+    pub(super) async fn bind(config: &Config, access: &AccessPolicy) -> Result<Self, Failure> {
         let own = own_address(config).await;
-        let http = match &config.server.http_listen {
-            Some(address) => vec![resolve("server.http_listen", address)?],
-            None if own == LOOPBACK => vec![(LOOPBACK, HTTP_PORT).into()],
-            None => vec![(LOOPBACK, HTTP_PORT).into(), (own, HTTP_PORT).into()],
-        };
+        let http = http_addresses(config, access, own)?;
         let mut listeners = Vec::new();
         for address in http {
             listeners.push(bind("server.http_listen", address).await?);
@@ -82,6 +80,32 @@ impl Listeners {
     }
 }
 
+/// Returns the addresses of the HTTP API, and logs who can reach them. `own` is the address of the
+/// network interface.
+fn http_addresses(
+    config: &Config,
+    access: &AccessPolicy,
+    own: IpAddr,
+) -> Result<Vec<SocketAddr>, Failure> {
+    let is_open = !access.requires_credentials();
+    if let Some(address) = &config.server.http_listen {
+        let address = resolve("server.http_listen", address)?;
+        if is_open && !address.ip().is_loopback() {
+            tracing::warn!(%address, "authentication is disabled: any client that reaches this address can \
+                 read and write all tenants; configure auth.inline.users or auth.file");
+        }
+        return Ok(vec![address]);
+    }
+    if is_open || own == LOOPBACK {
+        tracing::info!(
+            "the HTTP API listens only on loopback; to accept other machines, set --http-listen \
+             :{HTTP_PORT} (server.http_listen)"
+        );
+        return Ok(vec![(LOOPBACK, HTTP_PORT).into()]);
+    }
+    Ok(vec![(LOOPBACK, HTTP_PORT).into(), (own, HTTP_PORT).into()])
+}
+
 /// Returns the local IP address that is used to reach the bucket. Returns loopback if the bucket is
 /// local or there is no route to it.
 async fn own_address(config: &Config) -> IpAddr {
@@ -119,4 +143,27 @@ fn resolve(setting: &str, address: &ListenAddress) -> Result<SocketAddr, Failure
 async fn bind(setting: &str, address: SocketAddr) -> Result<TcpListener, Failure> {
     let bound = TcpListener::bind(address).await;
     bound.map_err(|e| format!("failed to listen on {address} ({setting}): {e}").into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn http_leaves_loopback_only_with_authentication_or_an_address() {
+        for (yaml, expected) in [
+            ("{}", "[127.0.0.1:9009]"),
+            ("server: {remote_admin: true}", "[127.0.0.1:9009]"),
+            ("server: {http_listen: ':80'}", "[0.0.0.0:80]"),
+            (
+                "auth: {inline: {users: [{name: a, tenants: [a]}]}}",
+                "[127.0.0.1:9009, 192.0.2.7:9009]",
+            ),
+        ] {
+            let config = Config::from_yaml(yaml).unwrap();
+            let access = crate::run::access::policy(&config).unwrap();
+            let addresses = http_addresses(&config, &access, [192, 0, 2, 7].into()).unwrap();
+            assert_eq!(format!("{addresses:?}"), expected, "{yaml}");
+        }
+    }
 }

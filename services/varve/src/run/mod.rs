@@ -13,6 +13,7 @@ mod alertmanagers;
 mod backfill;
 mod check;
 mod cluster;
+mod credential_owners;
 mod delete;
 mod diagnostics;
 mod dropped_series;
@@ -48,6 +49,7 @@ use std::sync::Arc;
 use prometheus::Registry;
 use tokio::sync::{oneshot, watch};
 use varve_alerting::AlertSink;
+use varve_auth::AccessPolicy;
 use varve_bucket::{Bucket, Catalog};
 use varve_cluster::{Cluster, LocalNetwork, Pool, Topology, serve_tcp};
 use varve_config::Config;
@@ -58,7 +60,7 @@ use varve_service::{Querier, TenantRegistry};
 use varve_telemetry::{ExportSettings, ProcessCollector, TraceExport};
 
 use crate::cli::{Failure, RunFlags};
-use access::{TlsEndpoints, authenticator};
+use access::TlsEndpoints;
 pub(crate) use check::check_config;
 pub(crate) use limits::retention;
 use listen::Listeners;
@@ -99,6 +101,7 @@ fn log_warning(warning: &str) {
 struct SharedDeps {
     /// The base URL of the HTTP API, used for links in alerts.
     url: String,
+    access: AccessPolicy,
     config: Config,
     clock: Arc<dyn Clock>,
     disk: Arc<dyn Disk>,
@@ -124,8 +127,9 @@ pub(crate) async fn serve(
 ) -> Result<(), Failure> {
     let files = crate::files::limit();
     let connection_slots = crate::connections::ConnectionSlots::new(files);
+    let access = access::policy(&config)?;
     // Bind first, so that a port conflict is detected immediately.
-    let listeners = Listeners::bind(&config).await?;
+    let listeners = Listeners::bind(&config, &access).await?;
 
     let registry = Registry::new();
     registry.register(Box::new(ProcessCollector::for_self()))?;
@@ -148,7 +152,7 @@ pub(crate) async fn serve(
         pool: Arc::new(pool.encrypted(encryption.connector)),
         local_network,
         registry: registry.clone(),
-        authenticator: authenticator(&config, &listeners)?,
+        access,
         alert_observer: None,
         rule_querier: std::convert::identity,
     };
@@ -184,7 +188,7 @@ pub(crate) async fn serve(
         delivery: delivery.clone(),
         tenant_header: config.server.tenant_header.clone(),
         tenant_from_basic_auth: config.server.tenant_from_basic_auth,
-        authenticator: node.deps.authenticator.clone(),
+        access: node.deps.access.clone(),
         path_prefix: config.server.path_prefix.clone(),
         cors_origins: config.server.cors_origins.clone(),
         allowed_hosts: config.server.allowed_hosts.clone(),

@@ -15,7 +15,7 @@ use std::sync::{Arc, OnceLock};
 use prometheus::{PullingGauge, Registry};
 use tokio::sync::watch;
 use varve_alerting::AlertSink;
-use varve_auth::Authenticator;
+use varve_auth::AccessPolicy;
 use varve_bucket::{Bucket, Catalog, FileCache};
 use varve_cluster::{Address, Cluster, LateRoutes, LocalNetwork, Pool, Topology, serve_local};
 use varve_config::{Config, Role};
@@ -29,8 +29,8 @@ use super::admin::ProcessAdmin;
 use super::kept_limits::LimitsInEffect;
 use super::roles::{self, ServiceSlots};
 use super::{
-    STAGE_CACHES, STAGE_LISTENERS, SharedDeps, cluster, diagnostics, final_ship, log_warning,
-    suitability, tenants, warm_up,
+    STAGE_CACHES, STAGE_LISTENERS, SharedDeps, cluster, credential_owners, diagnostics, final_ship,
+    log_warning, suitability, tenants, warm_up,
 };
 use crate::cli::Failure;
 
@@ -55,8 +55,8 @@ pub struct NodeDeps {
     pub local_network: Arc<LocalNetwork>,
     /// The registry for the node's metrics.
     pub registry: Registry,
-    /// The authenticator, if authentication is configured.
-    pub authenticator: Option<Arc<Authenticator>>,
+    /// The access rules of all listeners.
+    pub access: AccessPolicy,
     /// A destination that receives all alerts in addition to the Alertmanagers.
     pub alert_observer: Option<Arc<dyn AlertSink>>,
     /// Returns the querier that evaluates rules, given the node's querier.
@@ -82,9 +82,12 @@ impl Node {
         let limits_config = config.clone();
         let overrides =
             watch_files("limits", move |files| limits_config.overrides(files, log_warning))?;
-        deps.authenticator.iter().try_for_each(|users| users.export_metrics(&deps.registry))?;
+        if let Some(users) = deps.access.authenticator() {
+            users.export_metrics(&deps.registry)?;
+            credential_owners::load(users, &config);
+        }
         let slots = ServiceSlots::new(&config);
-        let tenants = tenants::registry(&config, overrides.clone(), deps.authenticator.clone());
+        let tenants = tenants::registry(&config, overrides.clone(), deps.access.clone());
         let limits = LimitsInEffect::follow(overrides);
         let overrides = limits.subscribe();
         let admin = Arc::new(ProcessAdmin {
@@ -95,7 +98,7 @@ impl Node {
             topology: Opaque::new(OnceLock::new()),
             pool: Arc::clone(&deps.pool),
             registry: deps.registry.clone(),
-            authenticator: deps.authenticator.clone(),
+            access: deps.access.clone(),
             trace_export: ExportStatus::new(&deps.registry)?,
             past_deletions: super::past_deletions::PastDeletions::default(),
             ready: AtomicBool::new(false),
@@ -239,6 +242,7 @@ impl JoinedNode {
         cluster::export_metrics(&deps.registry, cluster.clone(), topology.clone())?;
         let shared = SharedDeps {
             url: deps.url,
+            access: deps.access,
             config: admin.config.clone(),
             clock: deps.clock,
             disk: deps.disk,
@@ -255,6 +259,7 @@ impl JoinedNode {
             alert_observer: deps.alert_observer,
             rule_querier: deps.rule_querier,
         };
+        credential_owners::spawn(&shared);
         let tenant_manager = tenants::manager(&shared, Arc::clone(&admin), limits)?;
         let _ = admin.tenant_manager.set(Arc::downgrade(&tenant_manager));
         // Deleted tenants must be known before the roles accept requests.

@@ -218,7 +218,10 @@ fn start_querier(
     .with_in_process(Arc::new(stores));
     let (config, clock) = (shared.config.querier.clone(), Arc::clone(&shared.clock));
     let limits = Arc::new(TenantLimits(shared.overrides.clone()));
-    let federation = Federation::new(shared.config.federation.clone(), &shared.registry)?;
+    let access = shared.access.clone();
+    let has_users = Box::new(move || access.users().is_some());
+    let federation =
+        Federation::new(shared.config.federation.clone(), has_users, &shared.registry)?;
     if let Some(federation) = federation.clone() {
         let _ = admin.federation.set(Arc::clone(&federation));
         varve_runtime::spawn(async move { federation.monitor().await });

@@ -100,6 +100,9 @@ impl RulerServices {
         let sender_monitor = Arc::new(SenderMonitor::new(options, deps)?);
 
         let (features, federation) = (&shared.config.querier.features, &shared.config.federation);
+        let (access, sources) = (shared.access.clone(), federation.clone());
+        let hidden_times =
+            move |tenant: &TenantId| sources.hidden_times(tenant, access.users().is_some());
         let cluster = shared.cluster.clone();
         let deps = varve_ruler::Deps {
             has_rulers: Box::new(move || cluster.has_node_with(Role::Ruler.name())),
@@ -119,7 +122,7 @@ impl RulerServices {
             backfiller: super::backfill::backfiller(shared),
             federation: (!federation.clusters.is_empty()).then(|| varve_ruler::Federation {
                 label: federation.local_label(),
-                hidden_times: federation.hidden_times(),
+                hidden_times: Box::new(hidden_times),
             }),
             metadata_features: varve_ruler::MetadataFeatures {
                 inference: features.is_enabled("auto-recording-metadata"),

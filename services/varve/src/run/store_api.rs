@@ -4,7 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use tokio::net::TcpListener;
-use tonic::service::Routes;
+use tonic::Status;
+use tonic::service::{InterceptorLayer, Routes};
 use varve_api::Delivery;
 use varve_cluster::serve_external;
 use varve_config::Config;
@@ -38,7 +39,15 @@ pub(super) fn start(
     let tenants = Arc::clone(&shared.tenants);
     let federation = &shared.config.federation;
     let endpoint = Endpoint::new(querier, rules, tenants, requests.clone(), federation)?;
-    let routes = Routes::from(delivery.wrap_grpc(endpoint.routes().into_axum_router(), requests));
+    // Authentication can be enabled while the process runs, so each call is checked.
+    let (access, settings) =
+        (shared.access.clone(), federation.store_api.tls_server_config.clone());
+    let authorize = move |request: tonic::Request<()>| match access.check_listener(&settings) {
+        Ok(()) => Ok(request),
+        Err(error) => Err(Status::unauthenticated(error.message)),
+    };
+    let router = delivery.wrap_grpc(endpoint.routes().into_axum_router(), requests);
+    let routes = Routes::from(router.layer(InterceptorLayer::new(authorize)));
     let tls = acceptor(&shared.config);
     let tls = tls.map_err(|e| format!("federation.store_api.tls_server_config: {e}"))?;
     let token = shared.shutdown.register(STAGE_LISTENERS, "store-api");

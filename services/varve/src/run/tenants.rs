@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use tokio::sync::watch;
-use varve_auth::Authenticator;
+use varve_auth::AccessPolicy;
 use varve_bucket::ObjectPath;
 use varve_config::{Config, Role};
 use varve_distributor::Overrides;
@@ -25,7 +25,7 @@ use crate::cli::Failure;
 pub(super) fn registry(
     config: &Config,
     overrides: watch::Receiver<Arc<Overrides>>,
-    authenticator: Option<Arc<Authenticator>>,
+    access: AccessPolicy,
 ) -> Arc<TenantRegistry> {
     let files = config.ruler.rule_files.iter().filter_map(|files| files.tenant.as_ref());
     let objects = config.ruler.kubernetes.prometheus_rules.iter();
@@ -37,7 +37,7 @@ pub(super) fn registry(
     let known = KnownTenants::new(move |tenant| {
         named.contains(tenant.as_str())
             || overrides.borrow().all().1.contains_key(tenant)
-            || authenticator.as_ref().is_some_and(|users| users.lists_tenant(tenant))
+            || access.users().is_some_and(|users| users.lists_tenant(tenant))
     });
     let usage = UsageMeter::new(config.tenants.max_tracked);
     Arc::new(TenantRegistry { usage, known, ..TenantRegistry::default() })
