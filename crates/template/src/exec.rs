@@ -91,9 +91,8 @@ impl Executor<'_> {
                     self.write(&value.to_string())?;
                 }
             }
-            Node::If(branch) => return self.branch(branch, dot, false),
-            Node::With(branch) => return self.branch(branch, dot, true),
-            Node::Range(branch) => return self.range(branch, dot),
+            Node::Choice { branches, otherwise } => return self.choose(branches, otherwise, dot),
+            Node::Range { branch, otherwise } => return self.range(branch, otherwise, dot),
             Node::Template { name, data } => {
                 let dot = match data {
                     Some(data) => self.pipeline(data, dot)?,
@@ -148,19 +147,25 @@ impl Executor<'_> {
         Ok(())
     }
 
-    /// Executes `if`, or `with` if `sets_dot` is true.
-    fn branch(&mut self, branch: &Branch, dot: &Value, sets_dot: bool) -> ExecResult<Flow> {
+    /// Executes the first branch whose condition is true, or else `otherwise`.
+    fn choose(&mut self, branches: &[Branch], otherwise: &[Node], dot: &Value) -> ExecResult<Flow> {
         let scope_len = self.variables.len();
-        let value = self.pipeline(&branch.pipeline, dot)?;
-        let next = match value.is_true() {
-            true => self.nodes(&branch.then, if sets_dot { &value } else { dot }),
-            false => self.nodes(&branch.otherwise, dot),
+        let next = 'chosen: {
+            for branch in branches {
+                let value = self.pipeline(&branch.pipeline, dot)?;
+                if value.is_true() {
+                    let dot = if branch.sets_dot { &value } else { dot };
+                    break 'chosen self.nodes(&branch.then, dot);
+                }
+                self.step(1)?;
+            }
+            self.nodes(otherwise, dot)
         };
         self.variables.truncate(scope_len);
         next
     }
 
-    fn range(&mut self, branch: &Branch, dot: &Value) -> ExecResult<Flow> {
+    fn range(&mut self, branch: &Branch, otherwise: &[Node], dot: &Value) -> ExecResult<Flow> {
         let over =
             self.pipeline(&Pipeline { variables: Vec::new(), ..branch.pipeline.clone() }, dot)?;
         let numbered = |values: Vec<Value>| (0..).map(Value::Int).zip(values).collect();
@@ -183,7 +188,7 @@ impl Executor<'_> {
             other => return Err(format!("range can't iterate over {other}")),
         };
         if items.is_empty() {
-            return self.nodes(&branch.otherwise, dot);
+            return self.nodes(otherwise, dot);
         }
         let scope_len = self.variables.len();
         for (key, value) in items {

@@ -106,13 +106,19 @@ impl Parser<'_> {
                 return Ok(Some(End::Block));
             }
             "else" => return Ok(Some(End::Else)),
-            "if" => Node::If(self.branch()?),
-            "with" => Node::With(self.branch()?),
+            word @ ("if" | "with") => {
+                let (first, end) = self.branch(word == "with")?;
+                let mut branches = vec![first];
+                let otherwise = self.else_branches(end, &mut branches)?;
+                Node::Choice { branches, otherwise }
+            }
             "range" => {
                 self.loops += 1;
-                let branch = self.branch()?;
+                let (branch, end) = self.branch(false)?;
+                let mut branches = Vec::new();
+                let otherwise = self.else_branches(end, &mut branches)?;
                 self.loops -= 1;
-                Node::Range(branch)
+                Node::Range { branch, otherwise: vec![Node::Choice { branches, otherwise }] }
             }
             word @ ("break" | "continue") => {
                 self.close()?;
@@ -154,38 +160,50 @@ impl Parser<'_> {
         Ok(None)
     }
 
-    /// Parses the rest of an `if`, `with` or `range` after its keyword.
-    fn branch(&mut self) -> ParseResult<Branch> {
-        self.enter_nested()?;
-        let scope_len = self.variables.len();
+    /// Parses the condition and the body of an `if`, `with` or `range` after its keyword.
+    fn branch(&mut self, sets_dot: bool) -> ParseResult<(Branch, End)> {
         let pipeline = self.pipeline()?;
         self.close()?;
-        let (then, end) = self.nodes()?;
-        let otherwise = match end {
-            End::Block => Vec::new(),
-            End::Eof => return Err("unexpected EOF".to_owned()),
-            End::Else => {
-                let spaced = self.scan.spaces();
-                let before = self.scan.rest;
-                match self.scan.name() {
-                    // A chained `else if` or `else with` shares the `end` of the outer branch.
-                    "if" if spaced => vec![Node::If(self.branch()?)],
-                    "with" if spaced => vec![Node::With(self.branch()?)],
-                    _ => {
-                        self.scan.rest = before;
-                        self.close()?;
-                        match self.nodes()? {
-                            (nodes, End::Block) => nodes,
-                            (_, End::Else) => return Err("unexpected {{else}}".to_owned()),
-                            (_, End::Eof) => return Err("unexpected EOF".to_owned()),
-                        }
-                    }
-                }
-            }
-        };
-        self.variables.truncate(scope_len);
+        let (then, end) = self.body()?;
+        Ok((Branch { pipeline, then, sets_dot }, end))
+    }
+
+    fn body(&mut self) -> ParseResult<(Vec<Node>, End)> {
+        self.enter_nested()?;
+        let body = self.nodes()?;
         self.depth -= 1;
-        Ok(Branch { pipeline, then, otherwise })
+        Ok(body)
+    }
+
+    /// Appends each `else if` and `else with` after `end` to `branches`, and returns the body of the
+    /// final `else`. The branches share one `end` action, so they do not count as nested.
+    fn else_branches(
+        &mut self,
+        mut end: End,
+        branches: &mut Vec<Branch>,
+    ) -> ParseResult<Vec<Node>> {
+        loop {
+            match end {
+                End::Block => return Ok(Vec::new()),
+                End::Eof => return Err("unexpected EOF".to_owned()),
+                End::Else => {}
+            }
+            let spaced = self.scan.spaces();
+            let before = self.scan.rest;
+            let word = self.scan.name();
+            if !spaced || !matches!(word, "if" | "with") {
+                self.scan.rest = before;
+                self.close()?;
+                return match self.body()? {
+                    (nodes, End::Block) => Ok(nodes),
+                    (_, End::Else) => Err("unexpected {{else}}".to_owned()),
+                    (_, End::Eof) => Err("unexpected EOF".to_owned()),
+                };
+            }
+            let (branch, next) = self.branch(word == "with")?;
+            branches.push(branch);
+            end = next;
+        }
     }
 
     fn define(&mut self, name: String) -> ParseResult<()> {

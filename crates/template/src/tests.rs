@@ -159,6 +159,18 @@ fn execution_time_and_memory_are_bounded() {
 }
 
 #[test]
+fn else_branches_do_not_count_as_nesting() {
+    for (keyword, body, expected) in [("if", "{{ $n }}", "998"), ("with", "{{ . }}", "true")] {
+        let branch = |i| format!("{{{{ else {keyword} eq $n {i} }}}}{body}");
+        let branches = String::from_iter((0..1000).map(branch));
+        let template = format!(
+            "{{{{ $n := 998 }}}}{{{{ {keyword} false }}}}{branches}{{{{ else }}}}none{{{{ end }}}}"
+        );
+        assert_eq!(expand(&template, &Labels::empty(), 1.0).as_deref(), Ok(expected));
+    }
+}
+
+#[test]
 fn intermediate_values_are_bounded() {
     let series = labels(&[("wide", &"w".repeat(600_000))]);
     for (template, expected) in [

@@ -9,9 +9,15 @@ pub(crate) enum Node {
     Text(String),
     /// A pipeline whose value is printed, unless the pipeline sets variables.
     Print(Pipeline),
-    If(Branch),
-    With(Branch),
-    Range(Branch),
+    /// An `if` or `with`, followed by its `else if` and `else with` branches.
+    Choice {
+        branches: Vec<Branch>,
+        otherwise: Vec<Node>,
+    },
+    Range {
+        branch: Branch,
+        otherwise: Vec<Node>,
+    },
     Template {
         name: String,
         data: Option<Pipeline>,
@@ -20,12 +26,13 @@ pub(crate) enum Node {
     Continue,
 }
 
-/// The condition, body and `else` body of an `if`, `with` or `range`.
+/// The condition and body of an `if`, `with` or `range`.
 #[derive(Clone, Debug)]
 pub(crate) struct Branch {
     pub(crate) pipeline: Pipeline,
     pub(crate) then: Vec<Node>,
-    pub(crate) otherwise: Vec<Node>,
+    /// Whether `.` is the value of the pipeline in the body, as in `with`.
+    pub(crate) sets_dot: bool,
 }
 
 /// A pipeline such as `$x := a b | c`.
@@ -62,11 +69,20 @@ impl Node {
         match self {
             Self::Text(_) | Self::Break | Self::Continue => false,
             Self::Print(pipeline) => pipeline.has_queries(),
-            Self::If(b) | Self::With(b) | Self::Range(b) => {
-                b.pipeline.has_queries() || b.then.iter().chain(&b.otherwise).any(Self::has_queries)
+            Self::Choice { branches, otherwise } => {
+                branches.iter().any(Branch::has_queries) || otherwise.iter().any(Self::has_queries)
+            }
+            Self::Range { branch, otherwise } => {
+                branch.has_queries() || otherwise.iter().any(Self::has_queries)
             }
             Self::Template { data, .. } => data.as_ref().is_some_and(Pipeline::has_queries),
         }
+    }
+}
+
+impl Branch {
+    fn has_queries(&self) -> bool {
+        self.pipeline.has_queries() || self.then.iter().any(Node::has_queries)
     }
 }
 
