@@ -1,8 +1,9 @@
 //! Reads rule groups from files.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
-use varve_model::{MatchOp, Matcher, literal_pattern};
+use varve_model::{MatchOp, Matcher};
 use xxhash_rust::xxh64::xxh64;
 
 use super::format::{GroupConfig, RuleFile};
@@ -34,27 +35,53 @@ impl CachedFile {
     }
 }
 
-/// Returns the sorted paths that match `pattern`. `*` in the file name matches any characters.
+/// Returns the sorted paths that match `pattern`, which has the syntax of Go's `filepath.Glob`. A
+/// pattern without wildcards is returned even if its file is missing.
 pub(crate) fn paths(pattern: &Path) -> Vec<PathBuf> {
-    let name = pattern.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let Some(wildcard) = wildcard(name) else { return vec![pattern.to_owned()] };
-    let dir = pattern.parent().filter(|dir| !dir.as_os_str().is_empty());
-    let dir = dir.unwrap_or(Path::new("."));
-    // A missing directory is treated as empty.
-    let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    let is_match = |entry: &std::fs::DirEntry| {
-        let name = entry.file_name();
-        name.to_str().is_some_and(|name| !name.starts_with("..") && wildcard.matches(name))
+    let wildcard_of = |part: &OsStr| part.to_str().and_then(wildcard);
+    if pattern.iter().all(|part| wildcard_of(part).is_none()) {
+        return vec![pattern.to_owned()];
+    }
+    let (Some(parent), Some(name)) = (pattern.parent(), pattern.file_name()) else {
+        return Vec::new();
     };
-    let mut paths: Vec<PathBuf> = entries.filter(is_match).map(|entry| entry.path()).collect();
-    paths.sort();
-    paths
+    let (wildcard, mut matched) = (wildcard_of(name), Vec::new());
+    // A name that contains brackets also matches itself.
+    let is_match = |entry: &str| {
+        entry == name || !entry.starts_with("..") && wildcard.iter().any(|w| w.matches(entry))
+    };
+    for dir in paths(parent) {
+        // A missing directory is treated as empty.
+        let entries = std::fs::read_dir(Path::new(".").join(&dir)).into_iter().flatten().flatten();
+        let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
+        matched.extend(names.filter(|name| is_match(name)).map(|name| dir.join(name)));
+    }
+    matched.sort();
+    matched
 }
 
-/// Returns a matcher for file names, or `None` if `pattern` has no `*`.
+/// Returns a matcher for file names, or `None` if `pattern` has no wildcard or is malformed.
 fn wildcard(pattern: &str) -> Option<Matcher> {
-    let parts: Vec<String> = pattern.split('*').map(|part| literal_pattern([part])).collect();
-    (parts.len() > 1).then(|| Matcher::new(MatchOp::Regex, "file", &parts.join(".*")).ok())?
+    if !pattern.contains(['*', '?', '[', '\\']) {
+        return None;
+    }
+    let (mut regex, mut in_set, mut characters) = (String::new(), false, pattern.chars());
+    let literal = |c: char| format!(r"\x{{{:x}}}", u32::from(c));
+    while let Some(c) = characters.next() {
+        match (c, in_set) {
+            ('\\', _) => regex.push_str(&literal(characters.next()?)),
+            ('*', false) => regex.push_str(".*"),
+            ('?', false) => regex.push('.'),
+            ('[', false) | (']', true) => {
+                regex.push(c);
+                in_set = !in_set;
+            }
+            ('^', true) if regex.ends_with('[') => regex.push(c),
+            ('-', true) => regex.push(c),
+            _ => regex.push_str(&literal(c)),
+        }
+    }
+    Matcher::new(MatchOp::Regex, "file", &regex).ok()
 }
 
 #[cfg(test)]
@@ -81,7 +108,29 @@ mod tests {
     }
 
     #[test]
-    fn wildcard_matches_any_characters() {
+    fn wildcards_select_directories_and_files() {
+        let dir = tempfile::tempdir().unwrap();
+        for file in ["eu1/a.yml", "eu2/a.yml", "eu2/b.yml", "eu3/c.yml", "[x]/[y].yml", "..1/a.yml"]
+        {
+            let path = dir.path().join(file);
+            std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+            std::fs::write(path, "").unwrap();
+        }
+        for (pattern, expected) in [
+            ("eu2/?.yml", &["eu2/a.yml", "eu2/b.yml"][..]),
+            ("???/a.yml", &["eu1/a.yml", "eu2/a.yml"]),
+            ("eu[^2]/*", &["eu1/a.yml", "eu3/c.yml"]),
+            ("[x]/[y].yml", &["[x]/[y].yml"]),
+            ("us?/a.yml", &[]),
+            ("missing.yml", &["missing.yml"]),
+        ] {
+            let expected = Vec::from_iter(expected.iter().map(|file| dir.path().join(file)));
+            assert_eq!(paths(&dir.path().join(pattern)), expected, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn wildcards_match_like_go() {
         for (pattern, name, is_match) in [
             ("*.yml", "a.yml", true),
             ("*.yml", "a.yaml", false),
@@ -90,6 +139,15 @@ mod tests {
             ("a*b*c", "ac", false),
             ("a*a", "a", false),
             ("*", "", true),
+            ("a?b", "aéb", true),
+            ("a?b", "ab", false),
+            ("[a-c]", "b", true),
+            ("[^a-c]", "b", false),
+            ("[!a]", "!", true),
+            ("[!a]", "b", false),
+            (r"[\]*]", "*", true),
+            (r"a\*", "ab", false),
+            ("*.{a,b}", "x.a", false),
         ] {
             assert_eq!(wildcard(pattern).unwrap().matches(name), is_match, "{pattern} {name}");
         }
