@@ -9,6 +9,7 @@ use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, Url};
 use varve_federation::{ClusterConfig, Kind};
 use varve_model::Error;
+pub(crate) use varve_model::promql::{label_set as label_text, selector};
 use varve_runtime::Files;
 use varve_runtime::config::HumanDuration;
 use varve_tls::{ClientTls, redirect_policy};
@@ -111,19 +112,6 @@ impl Endpoint {
 pub(crate) fn seconds(ms: i64) -> String {
     let sign = if ms < 0 { "-" } else { "" };
     format!("{sign}{}.{:03}", ms.unsigned_abs() / 1000, ms.unsigned_abs() % 1000)
-}
-
-/// Formats matchers as a series selector.
-pub(crate) fn selector<T: fmt::Display>(matchers: impl IntoIterator<Item = T>) -> String {
-    let texts: Vec<String> = matchers.into_iter().map(|matcher| matcher.to_string()).collect();
-    format!("{{{}}}", texts.join(", "))
-}
-
-/// Formats labels as `{name="value", …}`.
-pub(crate) fn label_text(
-    labels: impl IntoIterator<Item = (impl fmt::Display, impl fmt::Debug)>,
-) -> String {
-    selector(labels.into_iter().map(|(name, value)| format!("{name}={value:?}")))
 }
 
 impl fmt::Display for Endpoint {

@@ -420,19 +420,7 @@ impl Default for Labels {
 /// are quoted unless they are valid legacy label names.
 impl fmt::Display for Labels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("{")?;
-        for (i, (name, value)) in self.iter().enumerate() {
-            if i > 0 {
-                f.write_str(", ")?;
-            }
-            if is_legacy_name(name) {
-                f.write_str(name)?;
-            } else {
-                write!(f, "{name:?}")?;
-            }
-            write!(f, "={value:?}")?;
-        }
-        f.write_str("}")
+        f.write_str(&crate::promql::label_set(self.iter()))
     }
 }
 
@@ -456,11 +444,16 @@ impl fmt::Debug for Labels {
     }
 }
 
-/// Returns whether a label name matches `[a-zA-Z_][a-zA-Z0-9_]*` and so needs no quotes.
-fn is_legacy_name(name: &str) -> bool {
-    let mut bytes = name.bytes();
-    bytes.next().is_some_and(|b| b.is_ascii_alphabetic() || b == b'_')
-        && bytes.all(|b| b.is_ascii_alphanumeric() || b == b'_')
+/// Checks an entry of a list of replica labels. An entry that matches no label would silently leave
+/// the series of an HA pair doubled.
+///
+/// # Errors
+/// Returns a message that quotes `name` if it is evidently a list or a pattern.
+pub fn check_replica_label(name: &str) -> Result<(), String> {
+    match name.contains(|c: char| c.is_whitespace() || ",;|*".contains(c)) {
+        true => Err(format!("{name:?} is not one label name; specify each exact name separately")),
+        false => Ok(()),
+    }
 }
 
 /// A builder for [`Labels`]. Setting an empty value removes the label.

@@ -23,6 +23,7 @@ mod matcher;
 mod metadata;
 mod omission;
 mod page;
+pub mod promql;
 mod request_memory;
 pub mod rollup;
 mod sample;
@@ -51,7 +52,7 @@ pub use label_hash_set::LabelHashSet;
 pub use label_table::LabelTable;
 pub use labels::{
     LabelMap, LabelRewriter, LabelSet, Labels, LabelsBuilder, LabelsError, METRIC_NAME,
-    SCRAPE_REPORTS, is_metadata_label,
+    SCRAPE_REPORTS, check_replica_label, is_metadata_label,
 };
 pub use lists::{ListInterner, Lists};
 pub use matcher::{

@@ -1,6 +1,6 @@
 //! The rules for metric and label names that can be written without quotes.
 
-use std::sync::OnceLock;
+use std::sync::LazyLock;
 
 use regex::Regex;
 
@@ -17,10 +17,11 @@ pub enum Names {
 impl Names {
     /// Returns whether `c` is allowed as the first character of a name.
     pub(crate) fn is_valid_start(self, c: char) -> bool {
-        static LETTERS: CharClass = CharClass::new(r"^\p{L}$");
+        static LETTER: LazyLock<Regex> =
+            LazyLock::new(|| Regex::new(r"\p{L}").expect("the pattern is valid"));
         match c.is_ascii() {
             true => c == '_' || c.is_ascii_alphabetic(),
-            false => self == Self::Unicode && LETTERS.has(c),
+            false => self == Self::Unicode && LETTER.is_match(c.encode_utf8(&mut [0; 4])),
         }
     }
 
@@ -38,24 +39,5 @@ impl Names {
     pub(crate) fn is_valid_unquoted(self, name: &str) -> bool {
         name.starts_with(|c| self.is_valid_start(c))
             && name.chars().all(|c| self.is_valid_continuation(c))
-    }
-}
-
-/// A character class defined by a regex, for Unicode categories that the standard library does not
-/// expose.
-pub(crate) struct CharClass {
-    pattern: &'static str,
-    compiled: OnceLock<Option<Regex>>,
-}
-
-impl CharClass {
-    pub(crate) const fn new(pattern: &'static str) -> Self {
-        Self { pattern, compiled: OnceLock::new() }
-    }
-
-    /// Returns whether `c` belongs to the class.
-    pub(crate) fn has(&self, c: char) -> bool {
-        let regex = self.compiled.get_or_init(|| Regex::new(self.pattern).ok());
-        regex.as_ref().is_some_and(|regex| regex.is_match(c.encode_utf8(&mut [0; 4])))
     }
 }

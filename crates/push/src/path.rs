@@ -17,7 +17,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// Parses the grouping labels from the part of a path after `/metrics/`.
 ///
 /// # Errors
-/// Fails if a name has no value, a name or a base64 value is invalid, or the `job` label is
+/// Fails if a name has no value, a name or a value is invalid, or the `job` label is
 /// missing.
 pub fn group(path: &str) -> Result<BTreeMap<String, String>, String> {
     let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
@@ -26,16 +26,19 @@ pub fn group(path: &str) -> Result<BTreeMap<String, String>, String> {
     };
     let mut labels = BTreeMap::new();
     for [name, value] in pairs {
-        let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
+        let decode = |text: &str| match percent_decode_str(text).decode_utf8() {
+            Ok(decoded) => Ok(decoded.into_owned()),
+            Err(_) => Err(format!("invalid UTF-8 in path segment {text:?}")),
+        };
         let (name, value) = match name.strip_suffix("@base64") {
-            None => (decode(name), decode(value)),
+            None => (decode(name)?, decode(value)?),
             Some(name) => {
                 // A lone `=` encodes the empty string, because a path segment cannot be empty.
-                let bytes = BASE64.decode(decode(value).trim_end_matches('='));
+                let bytes = BASE64.decode(decode(value)?.trim_end_matches('='));
                 let text = bytes.ok().and_then(|bytes| String::from_utf8(bytes).ok());
                 let text = text
                     .ok_or_else(|| format!("invalid base64 encoding for label {name}={value:?}"))?;
-                (decode(name), text)
+                (decode(name)?, text)
             }
         };
         if name.starts_with("__") || name.is_empty() {
@@ -72,6 +75,7 @@ mod tests {
         );
         assert_eq!(parse("job/a/empty@base64/=").as_deref(), Ok("empty=,job=a"));
         assert_eq!(parse("job/a/x/1/job/b/x/2").as_deref(), Ok("job=a,x=2"));
+        assert!(group("job/gr%F6%DFe").is_err(), "Latin-1 values would share one group");
         for bad in ["job", "job@base64/=", "instance/a", "job/a/b", "job@base64/!", "job/a/__x/y"] {
             assert!(group(bad).is_err(), "{bad}");
         }

@@ -1,5 +1,6 @@
 //! The Prometheus text exposition format, version 0.0.4.
 
+use varve_model::promql::{is_legacy_label_name, is_legacy_metric_name};
 use varve_model::{Labels, METRIC_NAME, RequestMemory};
 
 use crate::families::{Component, Families, Family, Shape};
@@ -8,12 +9,19 @@ const BLANKS: [char; 2] = [' ', '\t'];
 /// Maximum ratio of the memory for parsing a line to its length. A label can have four bytes.
 const MAX_EXPANSION: usize = 32;
 
-/// Parses metric families in the text format, and charges them to `memory`. Help texts are ignored.
+/// The word for a kind of name in messages, and the check of a name without quotes.
+type NameKind = (&'static str, fn(&str) -> bool);
+const METRIC: NameKind = ("metric", is_legacy_metric_name);
+const LABEL: NameKind = ("label", is_legacy_label_name);
+
+/// Parses metric families in the text format, and charges them to `memory`. Help texts and a
+/// leading byte order mark are ignored.
 ///
 /// # Errors
 /// Returns a message with the line number. Timestamps are rejected, because pushed samples get the
 /// time of the push. Also fails if a charge fails.
 pub fn parse_text(body: &[u8], memory: &RequestMemory) -> Result<Vec<Family>, String> {
+    let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
     let mut families = Families::new(memory);
     for (number, line) in (1..).zip(body.split_inclusive(|byte| *byte == b'\n')) {
         let result = match line.trim_ascii() {
@@ -32,7 +40,7 @@ pub fn parse_text(body: &[u8], memory: &RequestMemory) -> Result<Vec<Family>, St
 /// Parses the text after `#`. Only `TYPE` comments have an effect.
 fn read_comment(comment: &str, families: &mut Families) -> Result<(), String> {
     let Some(("TYPE", rest)) = comment.trim_start().split_once(BLANKS) else { return Ok(()) };
-    let (name, kind) = read_name(rest.trim_start(), &BLANKS)?;
+    let (name, kind) = read_name(rest.trim_start(), &BLANKS, METRIC)?;
     let shape = match kind.trim().to_ascii_lowercase().as_str() {
         "" => return Ok(()),
         "counter" | "gauge" | "untyped" | "info" | "stateset" => Shape::Single,
@@ -44,7 +52,7 @@ fn read_comment(comment: &str, families: &mut Families) -> Result<(), String> {
 }
 
 fn read_sample(line: &str, families: &mut Families) -> Result<(), String> {
-    let (name, rest) = read_name(line, &['{', ' ', '\t'])?;
+    let (name, rest) = read_name(line, &['{', ' ', '\t'], METRIC)?;
     let mut pairs = vec![(METRIC_NAME.to_owned(), name)];
     let rest = match rest.trim_start().strip_prefix('{') {
         Some(labels) => read_labels(labels, &mut pairs)?,
@@ -98,11 +106,21 @@ fn add_sample(labels: Labels, value: f64, families: &mut Families) -> Result<(),
 
 /// Parses a name that is quoted or that ends before one of `delimiters`. Returns the name and the
 /// text after it.
-fn read_name<'a>(text: &'a str, delimiters: &[char]) -> Result<(String, &'a str), String> {
+fn read_name<'a>(
+    text: &'a str,
+    delimiters: &[char],
+    (kind, is_valid): NameKind,
+) -> Result<(String, &'a str), String> {
     if let Some(quoted) = text.strip_prefix('"') {
         return read_quoted(quoted);
     }
     let (name, rest) = text.split_at(text.find(delimiters).unwrap_or(text.len()));
+    if !name.is_empty() && !is_valid(name) {
+        return Err(format!(
+            "invalid {kind} name {name:?}: a name needs quotes unless it consists of ASCII letters, \
+             digits and underscores, and does not start with a digit"
+        ));
+    }
     Ok((name.to_owned(), rest))
 }
 
@@ -114,7 +132,7 @@ fn read_labels<'a>(text: &'a str, pairs: &mut Vec<(String, String)>) -> Result<&
         if let Some(after) = rest.strip_prefix('}') {
             return Ok(after);
         }
-        let (name, after) = read_name(rest, &['=', ' ', '\t', '}', ','])?;
+        let (name, after) = read_name(rest, &['=', ' ', '\t', '}', ','], LABEL)?;
         rest = after.trim_start();
         if let Some(after) = rest.strip_prefix('=') {
             let quoted = after.trim_start().strip_prefix('"');
@@ -172,6 +190,8 @@ mod tests {
     fn all_spellings_of_a_sample_are_accepted() {
         for text in [
             "a{b=\"c\"} 1\n",
+            "\u{feff}a{b=\"c\"} 1\r\n",
+            "\u{feff}# TYPE a gauge\na{b=\"c\"} 1\n",
             " \ta \t{ b\t= \"c\" , }1e0\n \t",
             "#TYPE\ta \t GaUgE\n\"a\"{\"b\"=\"c\"} +1\r\n",
             "# TYPE\n# TYPE a\n# HELP\n#\n\n{b=\"c\", \"a\"} 1\n",
@@ -229,6 +249,14 @@ mod tests {
             ("# TYPE a histogram\na_bucket{le=\"x\"} 1\n", "'le' label"),
             ("a\n", "nothing"),
             ("{} 1\n", "name"),
+            ("a= 1\n", "invalid metric name \"a=\""),
+            ("$name 1\n", "invalid metric name"),
+            ("1a 1\n", "invalid metric name"),
+            ("a\u{a0}{b=\"c\"} 1\n", "invalid metric name"),
+            ("a:b 1\n\u{feff}c 1\n", "line 2: invalid metric name"),
+            ("# TYPE a.b gauge\n", "invalid metric name"),
+            ("a{b:c=\"d\"} 1\n", "invalid label name"),
+            ("a{$b=\"c\"} 1\n", "invalid label name"),
         ] {
             let error = parse_text(text.as_bytes()).unwrap_err();
             assert!(error.contains(part), "{text:?}: {error}");

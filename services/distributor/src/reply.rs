@@ -10,7 +10,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use varve_model::{Error, ErrorKind};
+use varve_model::promql::{is_legacy_metric_name, selector};
+use varve_model::{Error, ErrorKind, METRIC_NAME, Matcher};
 use varve_service::{RefusalSummary, WriteFailure, WriteResult};
 use varve_wire::remote_write::{RawRequest, TenantFingerprints};
 
@@ -110,19 +111,12 @@ fn line(r: &Refusal, labels: Option<&[(&str, &str)]>) -> String {
 
 /// Formats a series in PromQL syntax, truncated to `MAX_SERIES_BYTES`.
 fn series(labels: &[(&str, &str)]) -> String {
-    let (mut name, mut rest) = (String::new(), String::new());
-    for (n, v) in labels {
-        if *n == "__name__" {
-            name = truncate(v, MAX_SERIES_BYTES / 2).escape_debug().to_string();
-        } else if rest.len() < MAX_SERIES_BYTES {
-            let comma = if rest.is_empty() { "" } else { "," };
-            let label = format!(
-                "{comma}{}={:?}",
-                truncate(n, MAX_SERIES_BYTES).escape_debug(),
-                truncate(v, MAX_SERIES_BYTES)
-            );
-            rest.push_str(&label);
-        }
-    }
-    truncate(&format!("{name}{{{rest}}}"), MAX_SERIES_BYTES)
+    let is_prefix =
+        |(name, value): &&(&str, &str)| *name == METRIC_NAME && is_legacy_metric_name(value);
+    let name = labels.iter().find(is_prefix).map_or("", |(_, name)| name);
+    let short = |text| truncate(text, MAX_SERIES_BYTES);
+    // Each matcher has at least five bytes.
+    let others = labels.iter().filter(|label| !is_prefix(label)).take(MAX_SERIES_BYTES / 5 + 1);
+    let others = selector(others.map(|(name, value)| Matcher::equal(&short(name), &short(value))));
+    truncate(&(truncate(name, MAX_SERIES_BYTES / 2) + &others), MAX_SERIES_BYTES)
 }

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, stream};
+use varve_model::promql::selector;
 use varve_model::{
     Error, METRIC_NAME, MatchOp, Matcher, Omissions, TenantId, TimeRange, literal_pattern,
 };
@@ -243,7 +244,8 @@ impl LabelQuery<'_> {
         // Series lists match time ranges only approximately, so this check reads samples. The
         // cheapest selection comes first.
         for (name, ms) in [(&is_up, range_ms), (&is_input, recent_ms), (&is_input, range_ms)] {
-            let expr = format!("group(last_over_time({{{has_value},{is_input},{name}}}[{ms}ms]))");
+            let series = selector([&has_value, &is_input, name]);
+            let expr = format!("group(last_over_time({series}[{ms}ms]))");
             let mut query = internal_query(&*querier, &tenant, &expr, now, true)?;
             // The tenant's read limits must not remove its groups.
             (query.query.limits.series, query.query.limits.samples) = (0, 0);

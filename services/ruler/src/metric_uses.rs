@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use varve_model::promql::selector;
 use varve_model::{Error, ErrorKind, METRIC_NAME, Matcher, TenantId};
 
 use crate::Ruler;
@@ -33,8 +34,7 @@ impl Ruler {
             }
         }
         names.remove("");
-        let selectors =
-            names.iter().map(|name| format!("{{{}}}", Matcher::equal(METRIC_NAME, name)));
+        let selectors = names.iter().map(|name| selector([Matcher::equal(METRIC_NAME, name)]));
         Ok(queries.into_iter().map(str::to_owned).chain(selectors).collect())
     }
 }

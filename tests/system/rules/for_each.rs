@@ -11,6 +11,20 @@ use super::setup::{TIMEOUT, alerts, config, notified, write, write_rules};
 use crate::BINARY;
 
 #[test]
+fn label_names_and_values_may_need_quotes() {
+    let (temporary, receiver) =
+        (tempfile::tempdir().expect("create a directory"), Receiver::start());
+    let (dir, label, value) = (temporary.path(), "app.kubernetes.io/instance", "eu\u{a0}\"1\"");
+    write_rules(dir, "one", &[("g", &["{alert: Always, expr: vector(1)}"])]);
+    let config = config(dir, &receiver, &format!("for_each: {label}"), "");
+    let varve = Varve::new(BINARY, "varve", dir).config(&config).started();
+    write(&varve, &[("__name__", "up"), (label, value)], &[(SystemClock.now_ms(), 1.0)]);
+    wait_for("the alert is sent", TIMEOUT, || {
+        (notified(&receiver, "firing", label) == [value]).then_some(())
+    });
+}
+
+#[test]
 fn only_senders_are_clusters() {
     let (temporary, receiver) =
         (tempfile::tempdir().expect("create a directory"), Receiver::start());

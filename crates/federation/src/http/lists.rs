@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use varve_model::promql::selector;
 use varve_model::{Exemplar, Labels, Matcher, Metadata, MetricType, TimeRange};
 use varve_promql::source::{MemoryBudget, Reservation, unlimited_budget};
 
@@ -12,7 +13,6 @@ use super::HttpClient;
 use crate::Origin;
 use crate::client::{Failure, ListResponse};
 use crate::lists::{ListQuery, ListResult};
-use crate::selector::selector;
 
 /// The bounds that replace an omitted `start` or `end`, so that a cluster does not apply its default
 /// time range. The range covers the years 1684 to 2255, which fit into 64-bit nanoseconds.
@@ -78,7 +78,7 @@ impl HttpClient {
         selectors: &[Vec<Matcher>],
         range: TimeRange,
     ) -> Result<ListResponse<Vec<(Labels, Vec<Exemplar>)>>, Failure> {
-        let selectors: Vec<String> = selectors.iter().map(|one| selector(one)).collect();
+        let selectors: Vec<String> = selectors.iter().map(selector).collect();
         let params = vec![("query", selectors.join(" or "))];
         let response = self
             .get::<Vec<JsonExemplars>>(

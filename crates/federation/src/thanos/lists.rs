@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use prost::Message;
+use varve_model::promql::selector;
 use varve_model::rollup::Resolution;
 use varve_model::{Exemplar, LabelSet, Labels, Matcher, Metadata, MetricType, TimeRange};
 use varve_promql::source::{MemoryBudget, Reservation};
@@ -20,7 +21,6 @@ use super::{StoreClient, failure, times};
 use crate::Origin;
 use crate::client::{Failure, ListResponse, unavailable};
 use crate::lists::{ListQuery, ListResult};
-use crate::selector::selector;
 
 const ABORT: i32 = PartialResponseStrategy::Abort as i32;
 
@@ -133,7 +133,7 @@ impl StoreClient {
         selectors: &[Vec<Matcher>],
         range: TimeRange,
     ) -> Result<ListResponse<Vec<(Labels, Vec<Exemplar>)>>, Failure> {
-        let text = |one: &Vec<Matcher>| selector(&[&one[..], &self.exclusions].concat());
+        let text = |one: &Vec<Matcher>| selector(one.iter().chain(&self.exclusions));
         let query = selectors.iter().map(text).collect::<Vec<_>>().join(" or ");
         let (start, end) = times(range);
         let request = ExemplarsRequest { query, start, end, partial_response_strategy: ABORT };

@@ -5,6 +5,7 @@ use std::error::Error as _;
 use async_trait::async_trait;
 use futures::future::{try_join, try_join_all};
 use tonic::{Status, Streaming};
+use varve_model::promql::selector;
 use varve_model::rollup::Resolution;
 use varve_model::{Matcher, Series, TimeRange};
 use varve_promql::engine::Query;
@@ -22,7 +23,6 @@ use super::{MAX_MESSAGE, StoreClient};
 use crate::Origin;
 use crate::client::{Failure, unavailable};
 use crate::lists::ListQuery;
-use crate::selector::selector;
 use crate::standard::{
     Assumptions, Dialect, QueryCall, RemoteEngine, RemoteOutput, declined, result_value,
 };

@@ -209,11 +209,10 @@ pub(crate) fn group_hash<'a>(by: &[String], value: impl Fn(&str) -> &'a str) -> 
 /// Formats a group like a selector, for example `{cluster="eu-1"}`. `value` returns the value of a
 /// label. Long values are truncated.
 pub(crate) fn group_name<'a>(by: &[String], value: impl Fn(&str) -> &'a str) -> String {
-    let pairs: Vec<_> = by.iter().map(|name| format!("{name}={}", quote(value(name)))).collect();
-    format!("{{{}}}", pairs.join(", "))
+    varve_model::promql::label_set(by.iter().map(|name| (name, truncated(value(name)))))
 }
 
-/// Quotes a label value, and truncates it if it is long.
-pub(crate) fn quote(value: &str) -> String {
-    format!("{:?}", value.chars().take(MAX_VALUE_CHARS).collect::<String>())
+/// Truncates a label value for a message.
+pub(crate) fn truncated(value: &str) -> String {
+    value.chars().take(MAX_VALUE_CHARS).collect()
 }

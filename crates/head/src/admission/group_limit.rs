@@ -14,7 +14,7 @@ use smallvec::SmallVec;
 use varve_model::{HashRange, Labels, TenantId};
 use varve_wire::batch::WriteBatch;
 
-use crate::activity::group_counts::{group_hash, group_name, quote};
+use crate::activity::group_counts::{group_hash, group_name, truncated};
 use crate::index::hash::label_hash;
 use crate::state::tenant::Tenant;
 use crate::{AppendLimits, RefusalReason};
@@ -64,7 +64,9 @@ impl GroupLimits {
         let (group, own) =
             (group_name(&self.by, |name| labels.get(name)), self.override_for(labels));
         let subject = match self.setting {
-            GroupSetting::PerMetric => format!("metric {}", quote(labels.metric_name())),
+            GroupSetting::PerMetric => {
+                format!("metric {}", varve_model::promql::quote(&truncated(labels.metric_name())))
+            }
             GroupSetting::SeriesGroups => format!("group {group}"),
         };
         let setting = match (self.setting, own) {

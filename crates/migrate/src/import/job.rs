@@ -150,7 +150,7 @@ fn source_hash(parts: &[Part], destination: &Destination, options: &ImportOption
         hash.update(format!("{{{}}}", pairs.join("\0")).as_bytes());
     }
     let text =
-        |matchers: &Vec<Matcher>| matchers.iter().map(Matcher::to_string).collect::<String>();
+        |matchers: &Vec<Matcher>| matchers.iter().map(Matcher::stored_key).collect::<String>();
     hash.update(Vec::from_iter(options.selectors.iter().map(text)).join(" or ").as_bytes());
     hash
 }

@@ -14,7 +14,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::periods::sources;
 use super::{Job, SourceBlock};
-use crate::endpoint::label_text;
 use crate::error::Result;
 
 /// An import, and the external labels that it has given a source block.
@@ -102,8 +101,11 @@ impl Origins {
     }
 }
 
+/// Returns the hash that records store, so the function must not change.
 fn hash(labels: &BTreeMap<String, String>) -> u64 {
-    xxh3_64(label_text(labels).as_bytes())
+    let keys =
+        labels.iter().map(|(name, value)| varve_model::Matcher::equal(name, value).stored_key());
+    xxh3_64(format!("{{{}}}", Vec::from_iter(keys).join(", ")).as_bytes())
 }
 
 /// Returns the hashes that identify the data of a block. Uploads and compactions keep them.

@@ -181,7 +181,7 @@ impl ParquetExport {
 }
 
 fn sorted_text(matchers: &[Matcher]) -> Vec<String> {
-    let mut texts: Vec<String> = matchers.iter().map(Matcher::to_string).collect();
+    let mut texts: Vec<String> = matchers.iter().map(Matcher::stored_key).collect();
     texts.sort();
     texts
 }

@@ -173,6 +173,12 @@ impl Matcher {
         size_of::<Self>() + self.name.len() + self.value.len() + compiled
     }
 
+    /// Returns the text by which imports and exports recognize the matcher in their stored progress.
+    /// It is not PromQL, and must not change.
+    pub fn stored_key(&self) -> String {
+        format!("{}{}{:?}", self.name, self.op.as_str(), self.value)
+    }
+
     /// Returns whether series without the label match.
     pub fn matches_empty(&self) -> bool {
         self.matches("")
@@ -300,9 +306,11 @@ impl std::hash::Hash for Matcher {
     }
 }
 
+/// Formats the matcher as PromQL.
 impl fmt::Display for Matcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{}{:?}", self.name, self.op.as_str(), self.value)
+        use crate::promql::{label_name, quote};
+        write!(f, "{}{}{}", label_name(&self.name), self.op.as_str(), quote(&self.value))
     }
 }
 

@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use varve_model::{Error, Labels, METRIC_NAME, MatchOp, Matcher, is_metadata_label};
+use varve_model::{
+    Error, Labels, METRIC_NAME, MatchOp, Matcher, is_metadata_label, literal_pattern,
+};
 
 use super::added_labels::AddedLabels;
 use super::context::Context;
@@ -81,30 +83,15 @@ fn target_matchers(rows: &[Row], ignored: &[bool]) -> Result<Vec<Vec<Matcher>>, 
             });
         }
     }
-    let matcher = |name: &str, values: &BTreeSet<&str>| {
-        let escaped: Vec<String> = values.iter().map(|v| escape(v)).collect();
-        match escaped.is_empty() {
-            true => Matcher::new(MatchOp::Equal, name, ""),
-            false => Matcher::new(MatchOp::Regex, name, &escaped.join("|")),
-        }
+    let matcher = |name: &str, values: &BTreeSet<&str>| match values.is_empty() {
+        true => Matcher::new(MatchOp::Equal, name, ""),
+        false => Matcher::new(MatchOp::Regex, name, &literal_pattern(values.iter().copied())),
     };
     let sets = patterns.into_values().map(|sets| {
         let pairs = IDENTIFYING.iter().zip(&sets);
         pairs.map(|(name, values)| matcher(name, values)).collect::<Result<Vec<_>, _>>()
     });
     sets.collect::<Result<_, _>>().map_err(|e| Error::execution(e.to_string()))
-}
-
-/// Escapes regex metacharacters like Go's `regexp.QuoteMeta`.
-fn escape(value: &str) -> String {
-    let mut out = String::with_capacity(value.len());
-    for c in value.chars() {
-        if r"\.+*?()|[]{}^$".contains(c) {
-            out.push('\\');
-        }
-        out.push(c);
-    }
-    out
 }
 
 /// Selects the info series. At each step, the returned rows hold the timestamp of the selected

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use varve_model::METRIC_NAME;
 
 use super::ParseError;
-use super::quote::quote;
+use super::quote;
 use crate::ast::{
     Aggregate, AggregateOp, Binary, Call, Cardinality, Expr, ExprKind, Span, ValueType,
     VectorSelector,

@@ -14,8 +14,9 @@ use varve_model::compile_regex_within;
 
 use super::number::{duration_ms, number};
 use super::parser::{Context, Node, ParseResult, Parser, join};
-use super::quote::{quote, quote_bytes, unquote};
 use super::token::{Kind, Token};
+use super::unquote::unquote;
+use super::{quote, quote_bytes};
 use crate::ast::{
     Aggregate, AggregateOp, Binary, BinaryOp, Call, Cardinality, Expr, ExprKind, Span, UnaryOp,
     VectorMatching,

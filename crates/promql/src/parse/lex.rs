@@ -4,8 +4,10 @@
 //! only duration expressions are allowed inside `[]`. The lexer tracks this state itself, so that
 //! it fails at the same byte and with the same message as the Prometheus lexer.
 
-use super::quote::{quote, quote_rune, unicode_rune};
+use varve_model::promql::{quote, quote_rune};
+
 use super::token::{Kind, Token};
+use super::unquote::unicode_rune;
 use crate::ast::{BinaryOp, Span};
 use crate::names::Names;
 

@@ -12,22 +12,23 @@ mod lex;
 mod modifier;
 mod number;
 mod parser;
-mod quote;
 mod selector;
 #[cfg(feature = "test-series")]
 mod series;
 mod token;
+mod unquote;
 
 #[cfg(test)]
 mod tests;
 
 pub use error::{ParseError, position};
 pub(crate) use expr::precedence;
-pub use quote::{quote, quote_bytes};
 #[cfg(feature = "test-series")]
 pub use series::{SequenceValue, parse_series_desc};
+pub use varve_model::promql::{quote, quote_bytes};
 
 pub(crate) use number::format_duration_ms;
+pub(crate) use token::is_reserved_in_grouping;
 
 use varve_model::{Matcher, RequestMemory};
 

@@ -3,7 +3,7 @@
 //! As in Prometheus, a number is first parsed as an integer, like Go's `strconv.ParseInt` with base
 //! 0. If that fails, it is parsed as a float, like `strconv.ParseFloat`.
 
-use super::quote::quote;
+use super::quote;
 use crate::number::NAN;
 
 /// The duration units and their lengths in milliseconds, in the order in which they must appear.

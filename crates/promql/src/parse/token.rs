@@ -1,6 +1,6 @@
 //! PromQL tokens and their descriptions in error messages.
 
-use super::quote::quote;
+use super::quote;
 use crate::ast::{AggregateOp, BinaryOp, Span};
 
 /// A token and its position in the query.
@@ -56,6 +56,11 @@ pub(super) enum Kind {
     Range,
     MaxOf,
     MinOf,
+}
+
+/// Returns whether `name` is a keyword that needs quotes as a label name in a grouping clause.
+pub(crate) fn is_reserved_in_grouping(name: &str) -> bool {
+    Kind::keyword(name).is_some_and(|kind| !kind.is_grouping_label())
 }
 
 impl Kind {

@@ -19,7 +19,7 @@ use crate::ast::{
 };
 use crate::names::Names;
 use crate::number;
-use crate::parse::{format_duration_ms, quote, quote_bytes};
+use crate::parse::{format_duration_ms, is_reserved_in_grouping, quote, quote_bytes};
 
 pub use json::{equivalent, json};
 pub use normalize::{normalize, normalize_selector};
@@ -158,7 +158,10 @@ impl Display for LabelList<'_> {
             if i > 0 {
                 f.write_str(", ")?;
             }
-            write_label_name(f, label, self.1)?;
+            match is_reserved_in_grouping(label) {
+                true => f.write_str(&quote(label))?,
+                false => write_label_name(f, label, self.1)?,
+            }
         }
         f.write_char(')')
     }

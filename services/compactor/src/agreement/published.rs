@@ -72,7 +72,7 @@ pub async fn latest_retention(
 ) -> Result<Option<Retention>, Error> {
     let current =
         read_all(bucket).await?.into_iter().filter(|p| p.settings.held_until_ms.is_none());
-    current.max_by_key(|p| p.modified_ms).map(|p| p.settings.of(tenant).parse(parse)).transpose()
+    Ok(current.max_by_key(|p| p.modified_ms).map(|p| p.settings.of(tenant).parse(parse)))
 }
 
 /// Returns the longest periods of a tenant and the highest `compactor.max_bucket_size` that any

@@ -23,7 +23,7 @@ pub(super) struct Settings {
 /// The periods of a [`Retention`], in milliseconds. 0 means no limit.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Periods {
-    /// The retention rules, each as a selector and a period.
+    /// The retention rules, each as a selector without its braces and a period.
     rules: Vec<(String, i64)>,
     others: i64,
     raw: i64,
@@ -58,19 +58,16 @@ impl Periods {
     }
 
     /// Returns a retention with these periods. `parse` converts a selector with its braces.
-    pub(super) fn parse(
-        &self,
-        parse: impl Fn(&str) -> Result<Vec<Matcher>, Error>,
-    ) -> Result<Retention, Error> {
-        let rules = self
-            .rules
-            .iter()
-            .map(|(selector, keep)| Ok((parse(&format!("{{{selector}}}"))?, *keep)));
-        Ok(Retention {
-            rules: rules.collect::<Result<_, Error>>()?,
-            others: self.others,
-            ..self.without_rules()
-        })
+    ///
+    /// If a selector is invalid, all series get the longest period. Releases up to 0.3.0 published
+    /// label names without their quotes.
+    pub(super) fn parse(&self, parse: impl Fn(&str) -> Result<Vec<Matcher>, Error>) -> Retention {
+        let rules = self.rules.iter();
+        let rules = rules.map(|(text, keep)| Some((parse(&format!("{{{text}}}")).ok()?, *keep)));
+        match rules.collect() {
+            Some(rules) => Retention { rules, others: self.others, ..self.without_rules() },
+            None => self.without_rules(),
+        }
     }
 
     /// Returns whether these periods may remove data that `old` keeps. Different selectors are
@@ -181,6 +178,20 @@ mod tests {
     fn periods(rules: &[(&str, i64)], others: i64) -> Periods {
         let rules = rules.iter().map(|(selector, keep)| ((*selector).to_owned(), *keep));
         Periods { rules: rules.collect(), others, ..Periods::default() }
+    }
+
+    #[test]
+    fn published_rules_are_promql() {
+        let rules = vec![(vec![Matcher::equal("a/b", "\u{a0}")], 90)];
+        let retention = Retention { rules: rules.clone(), others: 30, ..Retention::default() };
+        let published = Periods::of(&retention);
+        let parsed = published.parse(|text| {
+            assert_eq!(text, r#"{"a/b"="\u00a0"}"#);
+            Ok(rules[0].0.clone())
+        });
+        assert_eq!((&parsed.rules, parsed.others), (&rules, 30));
+        let unreadable = published.parse(|_| Err(Error::invalid("invalid selector")));
+        assert_eq!((unreadable.rules.len(), unreadable.others), (0, 90));
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-use varve_model::{METRIC_NAME, MatchOp, Matcher};
+use varve_model::{METRIC_NAME, MatchOp, Matcher, promql};
 
 use super::terms::{LISTED_LABEL_OP, Term};
 
@@ -65,12 +65,13 @@ impl Selector {
 /// Formats the selector in the syntax of Grafana's variables.
 impl fmt::Display for Selector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let matchers = self.matchers().iter().map(Matcher::to_string).collect::<Vec<_>>().join(",");
+        let matchers = self.matchers();
+        let selector = promql::selector(&matchers);
         match self.listed_label() {
-            None => write!(f, "{{{matchers}}}"),
-            Some("") => write!(f, "label_names({{{matchers}}})"),
+            None => f.write_str(&selector),
+            Some("") => write!(f, "label_names({selector})"),
             Some(label) if matchers.is_empty() => write!(f, "label_values({label})"),
-            Some(label) => write!(f, "label_values({{{matchers}}}, {label})"),
+            Some(label) => write!(f, "label_values({selector}, {label})"),
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::slice;
 
 use varve_alerting::alerts::{self, Alerts, Conditions, Durations};
+use varve_model::promql::selector;
 use varve_model::{Error, LabelMap, METRIC_NAME, Matcher};
 use varve_promql::value::{InstantSample, Value};
 use varve_service::OutputSample;
@@ -37,8 +38,7 @@ impl AlertState {
             return Ok(Self::default());
         }
         let each = group.key.each.iter().map(|each| Matcher::equal(&each.label, &each.value));
-        let matchers = rule.selector(ALERTS_FOR_STATE).into_iter().chain(each);
-        let expr = format!("{{{}}}", matchers.map(|m| m.to_string()).collect::<Vec<_>>().join(","));
+        let expr = selector(rule.selector(ALERTS_FOR_STATE).into_iter().chain(each));
         let scope = Scope { sources: slice::from_ref(&group.key.tenant), ..group.scope() };
         let stored = shared.storage.query(scope, &expr, first_slot - group.offset - 1).await;
         let stored = stored

@@ -11,6 +11,7 @@ use std::slice;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
+use varve_model::promql::selector;
 use varve_model::{Error, METRIC_NAME, MatchOp, Matcher, TenantId, literal_pattern};
 use varve_promql::value::QueryValue;
 use varve_runtime::block_in_place;
@@ -158,7 +159,7 @@ impl Ruler {
     ) -> Result<QueryResponse<QueryValue>, Error> {
         let any_of = |label: &str, values: Vec<&str>| {
             let matcher = Matcher::new(MatchOp::Regex, label, &literal_pattern(values));
-            matcher.map(|matcher| matcher.to_string()).map_err(|e| Error::invalid(e.to_string()))
+            matcher.map_err(|e| Error::invalid(e.to_string()))
         };
         let mut matchers = vec![any_of(METRIC_NAME, recorded_metrics(group).collect())?];
         if let Some(each) = &group.key.each {
@@ -166,7 +167,7 @@ impl Ruler {
             matchers.push(any_of(&each.label, vec![each.value.as_str(), ""])?);
         }
         let range_ms = MAX_RANGE_MS.min(group.interval.saturating_mul(MAX_RANGE_EVALUATIONS));
-        let expr = format!("{{{}}}[{range_ms}ms]", matchers.join(","));
+        let expr = format!("{}[{range_ms}ms]", selector(matchers));
 
         let caller = Caller { is_builtin: true, no_store: true, ..Caller::default() };
         let owner = &group.key.tenant;

@@ -9,6 +9,7 @@ use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
+use varve_model::promql::selector;
 use varve_model::{Error, LabelSet, Labels, METRIC_NAME, MatchOp, Matcher, literal_pattern};
 use varve_service::OutputSample;
 
@@ -253,14 +254,14 @@ impl Shared {
         let names = Matcher::new(MatchOp::Regex, METRIC_NAME, &pattern);
         let names = names.map_err(|e| Error::invalid(e.to_string()))?;
         let each = key.each.as_ref().map(|each| Matcher::equal(&each.label, &each.value));
-        let each = each.map(|matcher| format!(",{matcher}")).unwrap_or_default();
+        let series = selector([names].into_iter().chain(each));
         // Rule results are never stored in federated clusters.
         let querier = varve_service::builtin_querier(&self.storage.querier);
         let querier = querier.local_querier().unwrap_or(querier);
         let storage = Storage { querier, ..self.storage.clone() };
         let sources = slice::from_ref(&key.tenant);
         let scope = Scope { tenant: &key.tenant, sources, strategy: Strategy::Warn, each: None };
-        let expr = format!("last_over_time({{{names}{each}}}[{range_ms}ms])");
+        let expr = format!("last_over_time({series}[{range_ms}ms])");
         let result = storage.query(scope, &expr, end_ms).await?;
         Ok(result.samples.into_iter().map(|sample| sample.labels).collect())
     }

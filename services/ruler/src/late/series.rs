@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use tokio::time::timeout;
 use varve_model::{
-    Error, Labels, MatchOp, Matcher, Series, TenantId, TimeRange, is_stale, literal_pattern,
+    Error, Labels, MatchOp, Matcher, Series, TenantId, TimeRange, is_stale, literal_pattern, promql,
 };
 
 use varve_service::{Caller, SenderProgress, TENANT_LABEL};
@@ -316,8 +316,7 @@ impl LateInput<'_> {
             &literal_pattern(late_clusters.chain([""])),
         );
         let count = |further: Matcher| {
-            let matchers = of_one_tenant(selector).chain([&further]).map(Matcher::to_string);
-            let series = format!("{{{}}}", Vec::from_iter(matchers).join(","));
+            let series = promql::selector(of_one_tenant(selector).chain([&further]));
             match window_ms > self.lookback_ms() {
                 true => format!("count(last_over_time({series}[{window_ms}ms]))"),
                 false => format!("count({series})"),

@@ -387,10 +387,9 @@ impl ProcessAdmin {
 /// Converts a catalog receipt to its API representation.
 fn receipt(of: Receipt) -> DeletionReceipt {
     let Deletion { selectors, range, .. } = of.deletion;
-    let selector = |matchers| format!("{{{}}}", to_strings(matchers).join(","));
     DeletionReceipt {
         id: of.id.to_string(),
-        selectors: selectors.into_iter().map(selector).collect(),
+        selectors: selectors.into_iter().map(varve_model::promql::selector).collect(),
         times: (range.start.saturating_add(1), range.end),
         deleted_ms: of.requested_ms,
         rewritten_ms: of.erased_ms,

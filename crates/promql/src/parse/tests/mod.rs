@@ -3,6 +3,7 @@
 
 mod errors;
 mod names;
+mod printer;
 mod scripts;
 mod series;
 

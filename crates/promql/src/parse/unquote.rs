@@ -1,92 +1,16 @@
-//! Go-compatible quoting and unquoting of strings, for error messages, printed queries and string
-//! literals.
+//! Go-compatible unquoting of string literals. [`varve_model::promql`] does the reverse.
 //!
 //! As in Go, an unquoted literal may contain arbitrary bytes.
 
-use std::fmt::Write;
-
-use crate::names::CharClass;
-
-/// Quotes a string like Go's `strconv.Quote`.
-pub fn quote(s: &str) -> String {
-    let mut out = String::with_capacity(s.len() + 2);
-    out.push('"');
-    for c in s.chars() {
-        push_rune(&mut out, c, '"');
-    }
-    out.push('"');
-    out
-}
-
-/// Quotes bytes like Go's `strconv.Quote`. Invalid UTF-8 is written as `\x` escapes.
-pub fn quote_bytes(bytes: &[u8]) -> String {
-    let mut out = String::with_capacity(bytes.len() + 2);
-    out.push('"');
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            push_rune(&mut out, c, '"');
-        }
-        for b in chunk.invalid() {
-            // Writing to a String cannot fail.
-            let _ = write!(out, "\\x{b:02x}");
-        }
-    }
-    out.push('"');
-    out
-}
-
-/// Quotes a character like Go's `%q`.
-pub(crate) fn quote_rune(c: char) -> String {
-    let mut out = String::from("'");
-    push_rune(&mut out, c, '\'');
-    out.push('\'');
-    out
-}
+use varve_model::promql::is_printable;
 
 /// Formats a character like Go's `%#U`, for example `U+0061 'a'`.
 pub(crate) fn unicode_rune(c: char) -> String {
-    if is_print(c) {
+    if is_printable(c) {
         format!("U+{:04X} '{c}'", u32::from(c))
     } else {
         format!("U+{:04X}", u32::from(c))
     }
-}
-
-fn push_rune(out: &mut String, c: char, quote: char) {
-    let escaped = match c {
-        '\u{7}' => 'a',
-        '\u{8}' => 'b',
-        '\u{c}' => 'f',
-        '\n' => 'n',
-        '\r' => 'r',
-        '\t' => 't',
-        '\u{b}' => 'v',
-        '\\' => '\\',
-        c if c == quote => quote,
-        // Unlike Go, escape the replacement character, because the lexer rejects it in a query.
-        c if is_print(c) && c != char::REPLACEMENT_CHARACTER => {
-            out.push(c);
-            return;
-        }
-        c => {
-            // Writing to a String cannot fail.
-            let _ = match u32::from(c) {
-                n if n < 0x20 || n == 0x7f => write!(out, "\\x{n:02x}"),
-                n if n < 0x10000 => write!(out, "\\u{n:04x}"),
-                n => write!(out, "\\U{n:08x}"),
-            };
-            return;
-        }
-    };
-    out.push('\\');
-    out.push(escaped);
-}
-
-/// Returns whether `c` is printable as defined by Go's `unicode.IsPrint`: a letter, mark, number,
-/// punctuation, symbol or the ASCII space.
-fn is_print(c: char) -> bool {
-    static PRINTABLE: CharClass = CharClass::new(r"^[\p{L}\p{M}\p{N}\p{P}\p{S}]$");
-    if c.is_ascii() { matches!(c, ' '..='~') } else { PRINTABLE.has(c) }
 }
 
 /// Unquotes a string literal, or returns `None` if it is invalid. Go escape sequences are decoded
@@ -173,20 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quoting_matches_go() {
-        let cases = [
-            ("a", r#""a""#),
-            ("a\"b\\", r#""a\"b\\""#),
-            ("\n\t\u{7}\u{1}\u{7f}", r#""\n\t\a\x01\x7f""#),
-            ("\u{fffd}", r#""\ufffd""#),
-            ("o\u{308}", "\"o\u{308}\""),
-            ("é\u{200b}\u{1f600}\u{a0}", "\"é\\u200b\u{1f600}\\u00a0\""),
-        ];
-        for (input, want) in cases {
-            assert_eq!(quote(input), want);
-        }
-        assert_eq!(quote_bytes(b"a\xff"), r#""a\xff""#);
-        assert_eq!(quote_rune('\''), r"'\''");
+    fn characters_are_formatted_like_go() {
         assert_eq!(unicode_rune('a'), "U+0061 'a'");
     }
 
