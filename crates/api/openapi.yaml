@@ -1453,12 +1453,12 @@ components:
     offset:
       name: "offset"
       in: query
-      description: "Offset of the comparison range into the past, as a duration or seconds. Defaults to the length of the range."
+      description: "Offset of the comparison range into the past, as a duration or as at least 3,600 seconds. Defaults to the length of the range."
       schema: {type: string}
     period:
       name: "period"
       in: query
-      description: "Length of the period without reads, which ends now, as a duration or seconds. Defaults to 30 days."
+      description: "Length of the period without reads, which ends now, as a duration or as at least 3,600 seconds. Defaults to 30 days."
       schema: {type: string}
     by:
       name: "by"

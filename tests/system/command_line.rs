@@ -67,13 +67,12 @@ fn config_check_warns_about_relabeling_that_can_merge_series() {
 }
 
 #[test]
-fn bucket_name_without_a_scheme_is_reported() {
+fn bucket_name_without_a_scheme_is_rejected() {
     let temporary = tempfile::tempdir().expect("create a directory");
     let dir = temporary.path();
-    for (url, warns) in [("acme", true), ("acme/prefix", true), ("./acme", false), ("/acme", false)]
-    {
-        let [_, warnings] = run(dir, &format!("config check --bucket-url {url}"), 0);
-        assert_eq!(warnings.contains(&format!("s3://{url}")), warns, "{url}: {warnings}");
+    for (url, status) in [("acme", 1), ("acme/prefix", 1), ("./acme", 0), ("/acme", 0)] {
+        let [_, error] = run(dir, &format!("config check --bucket-url {url}"), status);
+        assert_eq!(error.contains(&format!("s3://{url}")), status == 1, "{url}: {error}");
     }
     for command in ["check", "ls", "rebuild-catalog"] {
         let [_, error] = run(dir, &format!("tools bucket {command} --bucket-url acme"), 1);
@@ -88,7 +87,8 @@ fn commands_accept_short_addresses_and_dates_and_print_json() {
     let temporary = tempfile::tempdir().expect("create a directory");
     let dir = temporary.path();
     let bucket = format!("file://{}/bucket", dir.display());
-    let varve = Varve::new(BINARY, "varve", dir).bucket(&bucket).started();
+    let varve = Varve::new(BINARY, "varve", dir).bucket(&bucket);
+    let varve = varve.config("server: {admin_api: true}").started();
     let (url, now) = (varve.url("").replace("http://", "--url "), SystemClock.now_ms());
     let sample = body(vec![series(&[("__name__", "up")], &[(now, 1.0)])]);
     assert_eq!(send(&varve.write_url(), "a", sample).status, 204);
@@ -99,6 +99,19 @@ fn commands_accept_short_addresses_and_dates_and_print_json() {
     let rules = "groups: [{name: g, interval: 1h, query_offset: 0s, rules: [{record: r, expr: vector(1)}]}]";
     std::fs::write(dir.join("rules.yml"), rules).expect("write the rules");
     run(dir, &format!("rules backfill rules.yml --start {start:.10} --end {end:.10} {url}"), 0);
+    let compact = start[..10].replace('-', "");
+    for command in [format!("rules backfill rules.yml {url}"), "tools export out".to_owned()] {
+        let [_, error] = run(dir, &format!("{command} --start {compact}"), 1);
+        assert!(error.contains("not a plausible Unix timestamp"), "{error}");
+    }
+    for (route, name, value) in [
+        ("rules/backfill?end=2000-01-01", "start", &*compact),
+        ("senders/dismiss_gaps", "start", &compact),
+        ("tenants/a/delete?confirm=a", "grace_period", "7"),
+    ] {
+        let response = http::post(&varve.url(&format!("/api/v1/admin/{route}")), &[(name, value)]);
+        assert!(response.status == 400 && response.body.contains(name), "{}", response.body);
+    }
     let query = format!("count_over_time(r[1d] @ {})", midnight + 86_400);
     let count = http::get(&varve.url("/api/v1/query"), &[("query", &query)]).json();
     assert_eq!(count["data"]["result"][0]["value"][1], "24");

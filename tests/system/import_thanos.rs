@@ -757,7 +757,7 @@ fn retention_and_the_size_limit_remove_imported_rollups() {
         (limit("raw_retention: 7d"), true),
         (limit("raw_retention: 7d, rollup_5m_retention: 8d, rollup_1h_retention: 9d"), false),
         (limit("retention: 7d"), false),
-        ("compactor: {retention_delay: 0, max_bucket_size: 1}".to_owned(), false),
+        ("compactor: {retention_delay: 0, max_bucket_size: 1B}".to_owned(), false),
     ] {
         let fixture = Fixture::new();
         fixture.import(&source("thanos-5m"), &[]);

@@ -72,7 +72,14 @@ fn export_beyond_the_sample_limit_is_read_by_storage_block() {
 fn import_after_failures(is_large: bool) {
     let (fixture, breaks) = (Fixture::new(), Arc::new(AtomicBool::new(true)));
     let url = start(Arc::clone(&breaks), is_large);
-    let flags = ["--start", "10", "--end", "30", "--source-header", "Authorization: Bearer secret"];
+    let flags = [
+        "--start",
+        "1970-01-01T00:00:10Z",
+        "--end",
+        "1970-01-01T00:00:30Z",
+        "--source-header",
+        "Authorization: Bearer secret",
+    ];
     let named = [&flags[..], &["--match={__name__=~'.+'}"]].concat();
     for (flags, error) in [(&flags[..4], "401"), (&named[..], "failed to export series")] {
         let output = fixture.run("import", Path::new(&url), flags, "");

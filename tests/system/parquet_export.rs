@@ -330,7 +330,7 @@ fn killed_export_resumes_and_rejects_other_arguments() {
     f.write(f.midnight + DAY_MS + 6 * HOUR_MS);
     assert_eq!(f.assert_exports_all("out"), 2);
 
-    f.assert_fails("other --resolution 1h --start 60", "--start must be a multiple");
+    f.assert_fails("other --resolution 1h --start 1800000060", "--start must be a multiple");
     f.assert_fails("other --block-duration 2h", "requires --format tsdb");
     f.assert_fails("other --end 2026-01-32", "invalid --end");
     f.assert_fails("s3:/lake", "two slashes");

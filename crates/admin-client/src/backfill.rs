@@ -74,7 +74,9 @@ pub fn backfill(
 ) -> LocalBoxFuture<'_, Result<(), ClientError>> {
     Box::pin(async move {
         let BackfillOptions { tenant, start, end, groups, rules, for_each, replace } = options;
-        let [start, end] = [start, end].map(|ms| format!("{:.3}", ms as f64 / 1_000.0));
+        let [start, end] = [start, end].map(|ms| {
+            format!("{}.{:03}Z", CivilTime::from_unix(ms.div_euclid(1_000)), ms.rem_euclid(1_000))
+        });
         let mut query = vec![("start", start), ("end", end), ("replace", replace.to_string())];
         query.extend(groups.into_iter().map(|name| ("rule_group[]", name)));
         query.extend(for_each.map(|label| ("for_each", label)));

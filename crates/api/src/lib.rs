@@ -32,7 +32,7 @@ mod tests;
 pub use middleware::deliver::Delivery;
 pub use request::peer::Network;
 pub use request::tenant::TenantHeader;
-pub use request::time::parse_time;
+pub use request::time::parse_admin_time;
 pub use router::router;
 pub use server::request_line::RequestRewriter;
 pub use server::serve;

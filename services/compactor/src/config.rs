@@ -47,6 +47,7 @@ pub struct Config {
     /// regardless of retention. Intended for buckets on a local volume, which needs extra space for
     /// replaced blocks that await deletion. 0 means no limit.
     #[cfg_attr(feature = "schema", schemars(extend("x-basic" = true)))]
+    #[serde(deserialize_with = "ByteSize::of_bucket")]
     pub max_bucket_size: ByteSize,
     /// Time before a change takes effect that removes more data, such as a shorter retention, a new
     /// retention rule or a lower `compactor.max_bucket_size`. `varve tools bucket apply-retention`

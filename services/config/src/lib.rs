@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use varve_bucket::{BucketConfig, Objstore};
 use varve_cluster::Address;
 use varve_distributor::{Overrides, OverridesConfig};
+use varve_model::check_replica_label;
 use varve_runtime::Files;
 use varve_runtime::config::{
     ConfigError, DeprecatedKey, Settings, Variables, parse, parse_expanded_settings, to_yaml,
@@ -93,6 +94,9 @@ impl Config {
         self.compactor.validate()?;
         self.querier.sharding.validate()?;
         self.federation.validate()?;
+        for name in &self.federation.replica_labels {
+            check_replica_label(name).map_err(|e| format!("federation.replica_labels: {e}"))?;
+        }
         self.ruler.validate()?;
         self.tenants.validate()?;
         Ok(())
@@ -163,16 +167,20 @@ impl Config {
     }
 
     /// Returns a warning if `bucket.url` looks like a bucket name, but selects a local directory.
-    pub fn missing_scheme_warning(&self) -> Option<String> {
+    ///
+    /// # Errors
+    /// Fails instead if that directory does not exist, because the data would silently go to a disk
+    /// that may not be persistent.
+    pub fn check_bucket_scheme(&self) -> Result<Option<String>, String> {
         let url = &self.bucket.url;
-        let is_explicit = url.is_empty() || url.contains(":/") || url.starts_with(['/', '.']);
-        (!is_explicit).then(|| {
-            self.variables.redact(&format!(
-                "bucket.url (--bucket-url) {url:?} has no scheme, so it selects a local directory; \
-                 use s3://{url}, gs://{url} or az://{url} for object storage, or ./{url} for the \
-                 directory"
-            ))
-        })
+        if url.is_empty() || url.contains(":/") || url.starts_with(['/', '.']) {
+            return Ok(None);
+        }
+        let message = self.variables.redact(&format!(
+            "bucket.url (--bucket-url) {url:?} has no scheme; use s3://{url}, gs://{url} or \
+             az://{url} for object storage, or ./{url} for a local directory"
+        ));
+        if Path::new(url).exists() { Ok(Some(message)) } else { Err(message) }
     }
 
     /// Returns the client settings of the bucket, including the settings of its objstore file.

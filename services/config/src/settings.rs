@@ -120,6 +120,7 @@ pub struct ServerConfig {
     pub web_config_file: Option<PathBuf>,
     /// Maximum size of a write request body before decompression. The per-tenant limit
     /// `max_request_bytes` may be lower.
+    #[serde(deserialize_with = "ByteSize::of_message")]
     pub max_write_body: ByteSize,
     /// Maximum memory for the bodies, parameters, syntax trees and regular expressions of in-flight
     /// requests other than writes, and for the send buffers of responses. The first 128KiB of each

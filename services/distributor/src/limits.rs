@@ -127,10 +127,12 @@ limits! {
     /// Maximum number of buckets in a native histogram sample.
     max_native_histogram_buckets: u32 = 0;
     /// Maximum size of a write request body before decompression. Must not be 0.
+    #[serde(deserialize_with = "ByteSize::of_optional_message")]
     max_request_bytes: ByteSize = ByteSize(64 << 20);
     /// Maximum size of a write request body after decompression. Must not be 0. The memory for the
     /// decoded labels and samples is also limited, to four times the decompressed size. Small
     /// requests may use up to 128MiB or four times this limit, whichever is less.
+    #[serde(deserialize_with = "ByteSize::of_optional_message")]
     max_decompressed_bytes: ByteSize = ByteSize(128 << 20);
     /// Maximum age of an out-of-order sample, relative to the tenant's newest sample. Older
     /// out-of-order samples are refused. The default covers a backlog of one day that takes another
@@ -368,12 +370,13 @@ impl OverridesConfig {
     /// Returns a message for each tenant name that is valid, but looks like a pattern.
     fn pattern_warnings(&self) -> impl Iterator<Item = String> {
         let is_pattern = |name: &&String| name.contains(['*', '(']) || name.starts_with('!');
-        let keys = self.tenants.keys().filter(is_pattern).map(|name| {
-            format!(
-                "limits: the key {name:?} in tenants is not a pattern, and applies only to the \
+        let keys =
+            self.tenants.keys().filter(is_pattern).filter(|name| !name.contains('*')).map(|name| {
+                format!(
+                    "limits: the key {name:?} in tenants is not a pattern, and applies only to the \
                  tenant with exactly this name; use defaults for all tenants"
-            )
-        });
+                )
+            });
         let patches = self.tenants.values().chain([&self.defaults]);
         let sources = patches.flat_map(|patch| patch.rule_source_tenants.iter().flatten());
         keys.chain(sources.filter(is_pattern).filter(|name| *name != ALL_TENANTS).map(|name| {
@@ -390,6 +393,11 @@ pub enum LimitsError {
     /// A tenant name is invalid.
     #[error("invalid limits: {0}")]
     Tenant(#[from] TenantError),
+    /// A key of `tenants` is a pattern. The intended tenants would get the default retention.
+    #[error(
+        "invalid limits: tenants takes exact names, not a pattern such as {0:?}; list each tenant, or use defaults"
+    )]
+    TenantPattern(String),
     /// A size limit is 0, which would let one request exhaust memory.
     #[error("invalid limits: {setting} must not be 0")]
     Unbounded {
@@ -399,6 +407,9 @@ pub enum LimitsError {
     /// A key of `max_series_per_metric_overrides` is a pattern.
     #[error("invalid limits: max_series_per_metric_overrides takes exact metric names, got {0:?}")]
     MetricPattern(String),
+    /// An entry of `ha_replica_labels` is invalid.
+    #[error("invalid limits: ha_replica_labels: {0}")]
+    ReplicaLabel(String),
     /// An entry of `series_groups` is invalid.
     #[error("invalid limits: series_groups: {0}")]
     SeriesGroups(String),
@@ -434,6 +445,9 @@ impl Overrides {
         check_alertmanagers(&defaults, "the defaults")?;
         let mut tenants = HashMap::new();
         for (name, patch) in &config.tenants {
+            if name.contains('*') {
+                return Err(LimitsError::TenantPattern(name.clone()));
+            }
             let mut limits = defaults.with(patch);
             if patch.blocked_queries.is_some() {
                 // Blocking a query for one tenant must not lift the blocks for all tenants.
@@ -484,6 +498,9 @@ fn check(limits: &Limits) -> Result<(), LimitsError> {
     if let Some(pattern) = limits.max_series_per_metric_overrides.keys().find(is_pattern) {
         return Err(LimitsError::MetricPattern(pattern.clone()));
     }
+    for name in &limits.ha_replica_labels {
+        varve_model::check_replica_label(name).map_err(LimitsError::ReplicaLabel)?;
+    }
     series_groups::check(&limits.series_groups, &limits.ha_replica_labels)
         .map_err(LimitsError::SeriesGroups)?;
     for name in &limits.rule_source_tenants {
@@ -518,12 +535,29 @@ mod tests {
     fn tenant_names_that_look_like_patterns_are_reported() {
         let warnings =
             |yaml: &str| varve_runtime::config::parse::<OverridesConfig>(yaml).unwrap().warnings();
-        for name in ["*", "team-*", ".*", "(team)", "!team"] {
+        for name in ["*", "team-*", ".*"] {
+            let config = varve_runtime::config::parse(&format!("tenants: {{'{name}': {{}}}}"));
+            assert_eq!(
+                Overrides::new(&config.unwrap()),
+                Err(LimitsError::TenantPattern(name.into()))
+            );
+        }
+        for name in ["(team)", "!team"] {
             let reported = warnings(&format!("tenants: {{'{name}': {{max_series: 5}}}}"));
             assert!(matches!(&reported[..], [only] if only.contains(name)), "{reported:?}");
         }
         assert_eq!(warnings("defaults: {rule_source_tenants: ['team-*']}").len(), 1);
         assert_eq!(warnings("tenants: {team.a-1: {rule_source_tenants: ['*']}}"), [""; 0]);
+    }
+
+    #[test]
+    fn replica_labels_are_single_names() {
+        for (entry, is_valid) in [("'a,b'", false), ("a b", false), ("a.*", false), ("a.b/c", true)]
+        {
+            let yaml = format!("tenants: {{a: {{ha_replica_labels: [{entry}]}}}}");
+            let result = Overrides::new(&varve_runtime::config::parse(&yaml).unwrap());
+            assert_eq!(result.is_ok(), is_valid, "{entry}");
+        }
     }
 
     #[test]

@@ -77,6 +77,9 @@ pub(crate) fn check(groupings: &[SeriesGrouping], replica_labels: &[String]) -> 
         if names.len() != by.len() || !(1..=MAX_LABELS).contains(&by.len()) {
             return Err(format!("`by` takes 1 to {MAX_LABELS} different label names, got {by:?}"));
         }
+        if let Some(name) = by.iter().find(|name| name.contains(',')) {
+            return Err(format!("{name:?} in `by` is not one label name; specify each separately"));
+        }
         if let Some(name) = by.iter().find(|name| replica_labels.contains(name)) {
             return Err(format!(
                 "label {name:?} is not stored, because it is in ha_replica_labels"
@@ -109,6 +112,7 @@ mod tests {
             ("{by: []}".to_owned(), "1 to 4 different label names"),
             ("{by: [a, a]}".to_owned(), "1 to 4 different label names"),
             ("{by: [a, b, c, d, e]}".to_owned(), "1 to 4 different label names"),
+            ("{by: ['a,b']}".to_owned(), "not one label name"),
             ("{by: [prometheus_replica]}".to_owned(), "ha_replica_labels"),
             ("{by: [a, b]}, {by: [b, a]}".to_owned(), "more than one entry"),
             (format!("{{by: [a, b], overrides: [{group}]}}"), "must have exactly the labels"),

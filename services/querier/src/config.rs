@@ -51,6 +51,7 @@ pub struct Config {
     pub remote_read_max_samples: u64,
     /// Target size of each frame in a streamed remote read response. A frame is sent once it
     /// reaches this size.
+    #[serde(deserialize_with = "ByteSize::of_message")]
     pub remote_read_frame_size: ByteSize,
     /// Path of a file to which every PromQL query is logged as a line of JSON. Each line has the
     /// fields of Prometheus' query log, plus the tenant and the client's user agent. If empty,

@@ -59,6 +59,7 @@ pub struct Config {
     pub push_ttl: HumanDuration,
     /// Maximum stored size of a group of metrics from the Pushgateway API. A push that would exceed
     /// it fails with 413. Must be greater than 0 and at most 256MiB.
+    #[serde(deserialize_with = "ByteSize::of_message")]
     pub max_push_group_size: ByteSize,
     /// Maximum number of rule groups evaluated concurrently. Other groups are queued fairly
     /// per tenant, and one tenant gets at most about seven eighths. Half as many groups can repeat
@@ -162,7 +163,8 @@ pub(crate) fn tenant_or_default(name: Option<&str>) -> TenantId {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(extend("type" = ["object", "string"])))]
 pub struct RuleFiles {
-    /// Path of the rule files. `*` in the file name matches any characters.
+    /// Path of the rule files. As in Prometheus, `*` matches any characters, `?` one character, and
+    /// `[a-c]` one character of a set.
     pub path: String,
     /// Tenant whose series the rules read and write. Defaults to `anonymous`.
     pub tenant: Option<String>,

@@ -209,7 +209,7 @@ impl RunFlags {
         let roles = combine()?.value.role_names();
         let Settings { value: mut config, mut warnings } = with_roles(&roles, combine)?;
         warnings.extend(config.read_objstore()?);
-        warnings.extend(config.missing_scheme_warning());
+        warnings.extend(config.check_bucket_scheme()?);
         warnings.extend(config.divide_memory());
         config.validate().map_err(|e| config.variables.redact(&e.to_string()))?;
         Ok(Settings { value: config, warnings })

@@ -33,7 +33,7 @@ querier:
 | Value | Format |
 |---|---|
 | Duration | `100ms`, `90s`, `1h30m`, `15d`, `4w` or `1y`. Zero is `0`. |
-| Size | A number of bytes, optionally with a unit: `1048576`, `64MiB`, `2GB` or `1.5Gi`. |
+| Size | `64MiB`, `2GB`, `1.5Gi`, `500B` or a number of bytes, such as `1048576`. A number that is implausibly small for its setting, such as `500`, needs a unit. |
 | Listen address | `10.0.0.7:9009`, `[::]:9009`, `localhost:9009`, or `:9009` for all IPv4 interfaces. |
 
 0 disables a timeout or a limit only if the description of the setting or of its section states \

@@ -161,7 +161,15 @@ fn old_build_is_refused_even_if_its_node_has_missed_the_raise() {
 /// Copies the first hour of the tenant `anonymous` to `tenant`.
 fn import(varve: &Varve, tenant: &str, failpoints: &str) -> Output {
     let mut command = Command::new(BINARY);
-    command.args(["tools", "import", &varve.url(""), "--start", "0", "--end", "3600"]);
+    command.args([
+        "tools",
+        "import",
+        &varve.url(""),
+        "--start",
+        "0",
+        "--end",
+        "1970-01-01T01:00:00Z",
+    ]);
     command.args(["--tenant", tenant, "--data-dir"]).arg(varve.data_dir());
     command.env("VARVE_FAILPOINTS", failpoints).output().expect("run the import")
 }

@@ -78,7 +78,7 @@ fn compact(
     figures: &mut Figures,
 ) -> io::Result<Vec<f64>> {
     let size = dir_size(&day.join("blocks"));
-    let compactor = json!({"interval": "2s", "compaction_delay": "1s", "max_block_size": size / 7});
+    let compactor = json!({"interval": "2s", "compaction_delay": "1s", "max_block_size": format!("{}B", size / 7)});
     let setup = setup.clone().with(json!({"compactor": compactor})).with_roles("compactor");
     let (nodes, copy) = (Nodes::start(&setup, count)?, setup.dir.join("copy"));
     link(day, &copy)?;

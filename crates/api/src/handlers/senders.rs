@@ -205,7 +205,7 @@ pub(crate) async fn dismiss_gaps(
     Tenant(tenant): Tenant,
     form: Form,
 ) -> Reply {
-    let range = form.range()?.unwrap_or(TimeRange::ALL);
+    let range = form.admin_range(state.clock.now_ms())?.unwrap_or(TimeRange::ALL);
     let gaps = vec![v1::Gap { start_ms: range.start, end_ms: range.end }];
     state.senders()?.dismiss_gaps(v1::Sender { gaps, ..named_sender(&tenant, &form) }).await?;
     Ok(success_json(&()))

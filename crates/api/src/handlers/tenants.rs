@@ -7,11 +7,11 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use http::StatusCode;
 use varve_model::TenantId;
+use varve_runtime::config::HumanDuration;
 
 use super::deletions::require_admin_api;
 use crate::request::form::Form;
 use crate::request::tenant::Tenant;
-use crate::request::time::parse_duration_ns;
 use crate::response::envelope::{ApiError, success_json};
 use crate::state::ProcessState;
 
@@ -67,6 +67,5 @@ fn parse_grace_period(text: &str) -> Result<Option<Duration>, String> {
     if text.is_empty() {
         return Ok(None);
     }
-    let nanos = u64::try_from(parse_duration_ns(text)?).map_err(|_| "must not be negative")?;
-    Ok(Some(Duration::from_nanos(nanos)))
+    Ok(Some(text.parse::<HumanDuration>()?.0))
 }

@@ -14,7 +14,7 @@ use varve_promql::parse::{
 use varve_service::ClusterOptions;
 
 use super::form::Form;
-use super::time::parse_time;
+use super::time::{parse_admin_time, parse_time};
 use crate::response::envelope::ApiError;
 
 /// Parsed selectors, or the message for an invalid selector.
@@ -68,9 +68,17 @@ impl Form {
 
     /// Parses a time parameter into milliseconds since the epoch. Returns `None` if it is missing.
     pub(crate) fn time(&self, name: &str) -> Result<Option<i64>, ApiError> {
+        self.time_with(name, parse_time)
+    }
+
+    fn time_with(
+        &self,
+        name: &str,
+        parse: impl Fn(&str) -> Result<i64, String>,
+    ) -> Result<Option<i64>, ApiError> {
         match self.get(name) {
             "" => Ok(None),
-            text => parse_time(text).map(Some).map_err(|e| {
+            text => parse(text).map(Some).map_err(|e| {
                 ApiError::parameter(name, format!("invalid time value for '{name}': {e}"))
             }),
         }
@@ -78,7 +86,19 @@ impl Form {
 
     /// Parses `start` and `end` into a left-open range. Returns `None` if both are missing.
     pub(crate) fn range(&self) -> Result<Option<TimeRange>, ApiError> {
-        let (start, end) = (self.time("start")?, self.time("end")?);
+        self.range_with(parse_time)
+    }
+
+    /// Parses a range like [`Self::range`], for an admin route that Prometheus does not have.
+    pub(crate) fn admin_range(&self, now_ms: i64) -> Result<Option<TimeRange>, ApiError> {
+        self.range_with(|text| parse_admin_time(text, now_ms))
+    }
+
+    fn range_with(
+        &self,
+        parse: impl Fn(&str) -> Result<i64, String>,
+    ) -> Result<Option<TimeRange>, ApiError> {
+        let (start, end) = (self.time_with("start", &parse)?, self.time_with("end", &parse)?);
         if start.is_none() && end.is_none() {
             return Ok(None);
         }

@@ -1,6 +1,7 @@
 //! Parsing and formatting of times and durations in parameters, compatible with Prometheus.
 
-use varve_model::date::parse_rfc3339;
+use varve_model::DAY_MS;
+use varve_model::date::{parse_rfc3339, parse_rfc3339_or_date};
 use varve_promql::parse::{parse_duration, quote};
 
 /// Prometheus' minimum and maximum time, as formatted text and in milliseconds.
@@ -9,11 +10,42 @@ const MIN_TIME: (&str, i64) =
 const MAX_TIME: (&str, i64) =
     ("292277025-08-18T07:12:54.999999999Z", (i64::MAX / 1000 - 62_135_596_801) * 1000 + 999);
 
-/// Parses Unix seconds or an RFC 3339 time into milliseconds since the epoch.
+/// The magnitudes of plausible Unix timestamps, which start in 1973. Smaller numbers are dates such
+/// as 20270108 or lengths of time. Larger numbers are dates with a time, or milliseconds.
+const PLAUSIBLE_SECONDS: std::ops::Range<f64> = 1e8..1e12;
+
+/// Parses the time in a flag or in a parameter of Varve's own admin routes into milliseconds since
+/// the epoch. The text is a UTC date, an RFC 3339 time or Unix seconds.
 ///
 /// # Errors
-/// Returns a message that quotes `text` if it is in neither format.
-pub fn parse_time(text: &str) -> Result<i64, String> {
+/// Returns the cause, without the text. Unlike Prometheus' API, this function rejects a number that
+/// is evidently not a Unix timestamp, because an operation on the wrong period can delete data.
+pub fn parse_admin_time(text: &str, now_ms: i64) -> Result<i64, String> {
+    const EXPECTED: &str =
+        "expected a date such as 2027-01-08, an RFC 3339 time or a Unix timestamp in seconds";
+    let ms = parse_rfc3339_or_date(text).or_else(|| parse_time(text).ok()).ok_or(EXPECTED)?;
+    let Some(seconds) = float(text).filter(|seconds| *seconds != 0.0) else { return Ok(ms) };
+    let is_far_ahead = ms > now_ms.saturating_add(DAY_MS);
+    if !PLAUSIBLE_SECONDS.contains(&seconds.abs()) || is_far_ahead && is_date_with_hour(seconds) {
+        return Err(format!("the number is not a plausible Unix timestamp; {EXPECTED}"));
+    }
+    Ok(ms)
+}
+
+/// Returns whether the digits of `number` are a date and an hour, with or without minutes, such as
+/// 2027010812 or 202701081230.
+fn is_date_with_hour(number: f64) -> bool {
+    let digits = number.to_string();
+    [format!("{digits}00"), digits].iter().any(|digits| {
+        let part = |at: usize, length: usize| digits.get(at..at + length).unwrap_or_default();
+        let (year, month, day) = (part(0, 4), part(4, 2), part(6, 2));
+        let time = format!("{year}-{month}-{day}T{}:{}:00Z", part(8, 2), part(10, 2));
+        digits.len() == 12 && digits.starts_with("20") && parse_rfc3339(&time).is_some()
+    })
+}
+
+/// Parses Unix seconds or an RFC 3339 time into milliseconds since the epoch.
+pub(crate) fn parse_time(text: &str) -> Result<i64, String> {
     if let Some(seconds) = float(text) {
         let ms = (seconds * 1000.0).round();
         if ms.is_finite() && ms.abs() < 9e18 {
@@ -80,6 +112,24 @@ fn float(text: &str) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn admin_times_reject_numbers_that_are_not_timestamps() {
+        let parse = |text| parse_admin_time(text, 1_799_452_800_000);
+        let slips = "20270108 08012027 270108 202701 2027 2027.01 30 -7 2.0270108e+07 20270108.000 \
+                     2027010812 202701081230 20270108123000 1799366400000";
+        for text in slips.split(' ') {
+            assert!(parse(text).expect_err(text).contains("not a plausible"), "{text}");
+        }
+        for text in ["2027-01-08", "2027-01-08T01:00:00+01:00", "1799366400", "1.7993664e+09"] {
+            assert_eq!(parse(text), Ok(1_799_366_400_000), "{text}");
+        }
+        for text in ["0", "0.000", "1970-01-02", "946684800.5", "2000000000", "9999999999"] {
+            assert!(parse(text).is_ok(), "{text}");
+        }
+        // In April 2034, this number is the current time.
+        assert!(parse_admin_time("2027010812", 2_027_010_812_000).is_ok());
+    }
 
     #[test]
     fn parse_time_accepts_seconds_and_rfc3339() {

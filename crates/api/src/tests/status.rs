@@ -50,6 +50,10 @@ async fn usage_route_requests_the_time_range_and_a_comparison_range() {
     }
     for (query, why) in [
         ("start=5&end=5", "invalid parameter \"end\": must be later than start"),
+        (
+            "offset=7",
+            "invalid parameter \"offset\": the unit is missing; append a unit such as d, h or s",
+        ),
         ("offset=0", "invalid parameter \"offset\": must be positive"),
         ("match[]=a&match[]=b", "invalid parameter \"match[]\": at most one selector is allowed"),
         ("limit=0", "limit must be a positive number"),

@@ -50,9 +50,11 @@ pub struct CacheConfig {
     pub disk_size: ByteSize,
     /// Size of a cache page. Smaller pages fetch less unneeded data for scattered reads. Larger
     /// pages need fewer requests.
+    #[serde(deserialize_with = "ByteSize::of_message")]
     pub page_size: ByteSize,
     /// Maximum amount of data fetched by one request. Larger reads are split into concurrent
     /// requests.
+    #[serde(deserialize_with = "ByteSize::of_message")]
     pub max_fetch_size: ByteSize,
     /// Maximum number of concurrent requests for block files. Other requests are queued fairly per
     /// tenant. Each request may need its own connection.

@@ -14,7 +14,8 @@ use super::document::integer;
 #[cfg_attr(feature = "schema", schemars(with = "String", extend("format" = "duration")))]
 pub struct HumanDuration(pub Duration);
 
-/// A size in bytes, written as a plain number or with a unit.
+/// A size in bytes, written with a unit or as a plain number. A plain number that is too small for a
+/// byte count is rejected, because its author meant a larger unit.
 ///
 /// `KB`, `MB`, `GB` and `TB` are powers of 1000. `KiB`, `MiB`, `GiB` and `TiB` are powers of 1024.
 /// As in Kubernetes quantities, the `B` may be omitted: `2Gi`, `500M`, `64k`. A number with a
@@ -55,6 +56,13 @@ const SIZE_UNITS: [(&str, u64); 17] = [
     ("k", 1_000),
     ("B", 1),
 ];
+
+/// Smallest size that is accepted without a unit, in bytes.
+const MIN_PLAIN_SIZE: u64 = 32 << 10;
+/// Replaces [`MIN_PLAIN_SIZE`] for the size of one message or page.
+const MIN_PLAIN_MESSAGE_SIZE: u64 = 1_000;
+/// Replaces [`MIN_PLAIN_SIZE`] for the size of a bucket.
+const MIN_PLAIN_BUCKET_SIZE: u64 = 10_000_000;
 
 impl HumanDuration {
     /// Creates a duration from whole seconds.
@@ -125,20 +133,58 @@ impl ByteSize {
     pub fn as_usize(self) -> usize {
         usize::try_from(self.0).unwrap_or(usize::MAX)
     }
+
+    /// Deserializes the size of one message or page, for which a few kilobytes are plausible.
+    ///
+    /// # Errors
+    /// Fails if the size is invalid or lacks its unit.
+    pub fn of_message<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        parse(deserializer, |text| Self::parse(text, MIN_PLAIN_MESSAGE_SIZE))
+    }
+
+    /// Deserializes an optional size like [`Self::of_message`].
+    ///
+    /// # Errors
+    /// Fails if the size is invalid or lacks its unit.
+    pub fn of_optional_message<'de, D: Deserializer<'de>>(
+        deserializer: D,
+    ) -> Result<Option<Self>, D::Error> {
+        #[derive(Deserialize)]
+        struct MessageSize(#[serde(deserialize_with = "ByteSize::of_message")] ByteSize);
+        Ok(Option::<MessageSize>::deserialize(deserializer)?.map(|size| size.0))
+    }
+
+    /// Deserializes the size of a bucket, for which a few megabytes are implausible.
+    ///
+    /// # Errors
+    /// Fails if the size is invalid or lacks its unit.
+    pub fn of_bucket<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        parse(deserializer, |text| Self::parse(text, MIN_PLAIN_BUCKET_SIZE))
+    }
+
+    /// Parses a size. A number without a unit must be 0 or at least `min_plain`.
+    fn parse(text: &str, min_plain: u64) -> Result<Self, String> {
+        let unit =
+            SIZE_UNITS.iter().find_map(|(unit, scale)| Some((text.strip_suffix(unit)?, *scale)));
+        let (number, scale) = unit.unwrap_or((text, 1));
+        match scaled(number.trim(), scale) {
+            None => Err(format!(
+                "invalid size {text:?}: expected a value such as 1048576, 64MiB, 1.5Gi or 2GB"
+            )),
+            Some(bytes) if unit.is_none() && (1..min_plain).contains(&bytes) => Err(format!(
+                "invalid size {text:?}: the unit is missing; append a unit such as MiB or GiB, or \
+                 B for bytes"
+            )),
+            Some(bytes) => Ok(Self(bytes)),
+        }
+    }
 }
 
 impl std::str::FromStr for ByteSize {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let fail = || {
-            format!("invalid size {text:?}: expected a value such as 1048576, 64MiB, 1.5Gi or 2GB")
-        };
-        let (number, scale) = SIZE_UNITS
-            .iter()
-            .find_map(|(unit, scale)| text.strip_suffix(unit).map(|n| (n, *scale)))
-            .unwrap_or((text, 1));
-        scaled(number.trim(), scale).map(Self).ok_or_else(fail)
+        Self::parse(text, MIN_PLAIN_SIZE)
     }
 }
 
@@ -161,31 +207,33 @@ impl fmt::Display for ByteSize {
         let divides = |(_, scale): &&(&str, u64)| self.0 >= *scale && self.0.is_multiple_of(*scale);
         match SIZE_UNITS.iter().filter(|(u, _)| u.ends_with("iB")).find(divides) {
             Some((unit, scale)) => write!(f, "{}{unit}", self.0 / scale),
-            None => write!(f, "{}", self.0),
+            None if self.0 == 0 => f.write_str("0"),
+            None => write!(f, "{}B", self.0),
         }
     }
 }
 
 /// Deserializes a value by parsing its text. A whole number may use any YAML notation.
-fn parse<'de, D: Deserializer<'de>, T: std::str::FromStr<Err = String>>(
+fn parse<'de, D: Deserializer<'de>, T>(
     deserializer: D,
+    from_text: fn(&str) -> Result<T, String>,
 ) -> Result<T, D::Error> {
     let text = match Value::deserialize(deserializer)? {
         Value::String(text) => integer(&text).map_or(text, |number| number.to_string()),
         other => other.to_string(),
     };
-    text.parse().map_err(de::Error::custom)
+    from_text(&text).map_err(de::Error::custom)
 }
 
 impl<'de> Deserialize<'de> for HumanDuration {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        parse(deserializer)
+        parse(deserializer, str::parse)
     }
 }
 
 impl<'de> Deserialize<'de> for ByteSize {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        parse(deserializer)
+        parse(deserializer, str::parse)
     }
 }
 
@@ -246,8 +294,38 @@ mod tests {
     }
 
     #[test]
+    fn only_implausible_byte_counts_need_a_unit() {
+        #[derive(Debug, Default, Deserialize)]
+        #[serde(default)]
+        struct Sizes {
+            #[serde(deserialize_with = "ByteSize::of_optional_message")]
+            request: Option<ByteSize>,
+            cache: ByteSize,
+            #[serde(deserialize_with = "ByteSize::of_bucket")]
+            bucket: ByteSize,
+        }
+        for (key, too_small, plausible) in
+            [("request", 512, 4096), ("cache", 16_384, 65_536), ("bucket", 2_000_000, 1 << 30)]
+        {
+            let parse = |value: &str| {
+                let sizes = crate::config::parse::<Sizes>(&format!("{key}: {value}"));
+                sizes.map(|s| s.request.unwrap_or_default().0 + s.cache.0 + s.bucket.0)
+            };
+            for text in ["1", "500", "'500'", "5e+02", "500.0", &too_small.to_string()] {
+                let error = parse(text).expect_err(text).0;
+                assert!(error.contains("the unit is missing"), "{key}: {text}: {error}");
+            }
+            for (text, bytes) in [("0", 0), ("500B", 500), (&plausible.to_string(), plausible)] {
+                assert_eq!(parse(text), Ok(bytes), "{key}: {text}");
+            }
+            assert_eq!(parse(&ByteSize(too_small + 1).to_string()), Ok(too_small + 1));
+        }
+    }
+
+    #[test]
     fn sizes_parse_and_format() {
-        for (text, bytes) in [("0", 0), ("100", 100), ("64MiB", 64 << 20), ("2GB", 2_000_000_000)] {
+        for (text, bytes) in [("0", 0), ("100B", 100), ("64MiB", 64 << 20), ("2GB", 2_000_000_000)]
+        {
             assert_eq!(text.parse::<ByteSize>().map(|s| s.0), Ok(bytes), "{text}");
         }
         assert_eq!(ByteSize(64 << 20).to_string(), "64MiB");

@@ -45,7 +45,8 @@ pub(super) type Consumer<'a> =
 /// Fails if the document is invalid or is followed by another document. The message includes the
 /// line and, for an unknown key, the most similar key in the same section.
 pub fn parse<T: DeserializeOwned + Default>(yaml: &str) -> Result<T, ConfigError> {
-    single_document(yaml).and_then(|document| to_value(&document)).map_err(describe)
+    let result = single_document(yaml).and_then(|document| to_value(&document));
+    result.map_err(|failure| describe(failure, yaml.as_bytes()))
 }
 
 /// Parses the first document like [`parse`]. Also returns whether further content was ignored.
@@ -56,6 +57,7 @@ pub fn parse<T: DeserializeOwned + Default>(yaml: &str) -> Result<T, ConfigError
 pub fn parse_first_document<T: DeserializeOwned + Default>(
     yaml: impl AsRef<[u8]>,
 ) -> Result<(T, bool), ConfigError> {
+    let describe = |failure| describe(failure, yaml.as_ref());
     let document = Document::parse(yaml.as_ref()).map_err(describe)?;
     Ok((to_value(&document).map_err(describe)?, document.trailing_content.is_some()))
 }
@@ -129,12 +131,12 @@ fn to_value<T: DeserializeOwned + Default>(document: &Document) -> Result<T, Par
 }
 
 /// Formats a failure. For an unknown key, suggests the most similar key in the same section.
-fn describe(failure: ParseFailure) -> ConfigError {
-    let (location, cause) = (failure.location(), failure.cause);
+fn describe(failure: ParseFailure, input: &[u8]) -> ConfigError {
+    let (location, spaces, cause) = (failure.location(), failure.space_hint(input), failure.cause);
     let unknown = parse_unknown_field(&cause);
     let similar = unknown.and_then(|(key, expected)| nearest(key, expected.into_iter()));
     let hint = similar.map(|key| format!(" (did you mean `{key}`?)")).unwrap_or_default();
-    ConfigError(format!("{cause}{location}{hint}"))
+    ConfigError(format!("{cause}{location}{hint}{spaces}"))
 }
 
 /// Implements [`parse_settings`] without being generic. Returns the deprecation warnings.
@@ -146,6 +148,7 @@ fn read_settings(
     consume: Consumer<'_>,
 ) -> Result<Vec<String>, ConfigError> {
     let tracker = Tracker::new(deprecated_keys);
+    let describe = |failure| describe(failure, yaml.as_bytes());
     let mut document = single_document(yaml).map_err(describe)?;
     variables.expand_document(&mut document).map_err(describe)?;
     let result = deserialize(&document, &mut |deserializer| {
@@ -155,6 +158,7 @@ fn read_settings(
     let Err(failure) = result else {
         return Ok(tracker.warnings.take());
     };
+    let spaces = failure.space_hint(yaml.as_bytes());
     let (location, cause) = (failure.location(), failure.cause);
     let path = tracker.failed_at.take().unwrap_or_default();
     let message = match parse_unknown_field(&cause) {
@@ -165,7 +169,7 @@ fn read_settings(
         None if path.concrete.is_empty() => format!("{}{location}", variables.redact(&cause)),
         None => format!("{}: {}{location}", path.concrete, variables.redact(&cause)),
     };
-    Err(ConfigError(message))
+    Err(ConfigError(message + &spaces))
 }
 
 /// Suggests replacements for the unknown `key` in `section`. If no key of the schema is similar,
@@ -271,6 +275,26 @@ mod tests {
             let error = settings(yaml).expect_err(yaml).to_string();
             assert!(error.contains(offending) && error.contains(expected), "{yaml}: {error}");
         }
+    }
+
+    #[test]
+    fn errors_identify_a_no_break_space() {
+        for (yaml, position) in [
+            ("store:\n  zone:\u{a0}a\n", "line 2, column 8"),
+            ("store:\n  zone:\u{a0}a\n\n  cache_size: 1MiB\n", "line 2, column 8"),
+            ("store:\n  cache_size: 1MiB\n  zone:\u{a0}a\n", "line 3, column 8"),
+            ("store:\u{a0}\n  zone: a\n", "line 1, column 7"),
+            ("store:\n  zone\u{a0}: a\n", "line 2, column 7"),
+            ("store:\n\u{a0}\u{a0}zone: a\n", "line 2, column 1"),
+            ("store: {zone: a, seal_interval:\u{a0}1m}", "line 1, column 32"),
+        ] {
+            let expected = format!("{position} has a no-break space (U+00A0)");
+            for error in [settings(yaml).unwrap_err(), parse::<Root>(yaml).unwrap_err()] {
+                assert!(error.0.contains(&expected), "{yaml:?}: {error}");
+            }
+        }
+        let unrelated = settings("#\u{a0}a\nstore:\n  zone: a\u{a0}b\n  x: 1\n").unwrap_err();
+        assert!(!unrelated.0.contains("no-break"), "{unrelated}");
     }
 
     #[test]

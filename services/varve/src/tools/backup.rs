@@ -18,7 +18,6 @@ use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, SystemClock};
 use varve_service::DeletionState;
 
-use super::bucket::bucket_config;
 use super::{context, other_bucket};
 use crate::cli::{Failure, RunFlags, print};
 use crate::run::{BucketTableStore, missing_period};
@@ -137,7 +136,7 @@ pub(crate) async fn run(
 ) -> Result<(), Failure> {
     match command {
         None => {
-            let config = bucket_config(&flags)?;
+            let config = flags.config()?;
             let (source, backup) = (context(&config)?.catalog, location.open(&config)?);
             commands::create_snapshot(&source, &backup, &StoredRoles, skip_damaged_blocks, print)
                 .await?;

@@ -1,12 +1,9 @@
 //! Flags of `varve tools bucket`.
 
-use std::path::Path;
-
 use clap::{Args, Subcommand};
 use varve_bucket::Bucket;
 use varve_cluster::BucketCoverage;
 use varve_compactor::{Restored, SkippedDelay, restore_expired, skip_retention_delay};
-use varve_config::Config;
 use varve_migrate::commands::{self, Context};
 use varve_model::shell::quote;
 use varve_model::{TenantId, TimeRange};
@@ -67,11 +64,11 @@ pub(crate) struct TenantFlags {
 
 impl TenantFlags {
     fn open(self) -> Result<(Context, Vec<TenantId>), Failure> {
-        Ok((context(&bucket_config(&self.flags)?)?, self.tenants()?))
+        Ok((context(&self.flags.config()?)?, self.tenants()?))
     }
 
     async fn open_for_writing(self) -> Result<(Context, Vec<TenantId>), Failure> {
-        Ok((writing_context(&bucket_config(&self.flags)?).await?, self.tenants()?))
+        Ok((writing_context(&self.flags.config()?).await?, self.tenants()?))
     }
 
     fn tenants(&self) -> Result<Vec<TenantId>, Failure> {
@@ -79,22 +76,9 @@ impl TenantFlags {
     }
 }
 
-/// Returns the configuration. Fails instead of creating a directory for a URL that lacks its scheme.
-pub(super) fn bucket_config(flags: &RunFlags) -> Result<Config, Failure> {
-    let config = flags.config()?;
-    let path = &config.bucket.url;
-    if config.missing_scheme_warning().is_some() && !Path::new(path).exists() {
-        let error = format!("failed to open bucket {path}: no such directory; check --bucket-url");
-        return Err(config.variables.redact(&error).into());
-    }
-    Ok(config)
-}
-
 pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
     match command {
-        BucketCommand::Check(flags) => {
-            commands::check_bucket(context(&bucket_config(&flags)?)?).await
-        }
+        BucketCommand::Check(flags) => commands::check_bucket(context(&flags.config()?)?).await,
         BucketCommand::Ls { json, flags } => {
             let (context, tenants) = flags.open()?;
             match json {
@@ -119,7 +103,7 @@ pub(super) async fn run(command: BucketCommand) -> Result<(), Failure> {
         }
         BucketCommand::RestoreExpired(flags) => restore(flags).await,
         BucketCommand::ApplyRetention { stopped, flags } => {
-            apply_retention(context(&bucket_config(&flags)?)?, &stopped).await
+            apply_retention(context(&flags.config()?)?, &stopped).await
         }
     }
 }

@@ -87,7 +87,7 @@ pub(crate) struct ImportFlags {
     /// Label that distinguishes the replicas of an HA pair, such as replica. The
     /// label is dropped and the replicas' series are merged. Can be repeated. The
     /// tenant's ha_replica_labels always apply.
-    #[arg(long)]
+    #[arg(long, value_parser = |name: &str| varve_model::check_replica_label(name).map(|()| name.to_owned()))]
     replica_label: Vec<String>,
     #[arg(long, hide = true)]
     downsampled_label: Option<String>,

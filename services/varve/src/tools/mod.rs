@@ -23,12 +23,11 @@ use varve_config::Config;
 use varve_migrate::Ingesters;
 use varve_migrate::commands::Context;
 use varve_migrate::import::TenantCheck;
-use varve_model::date::parse_rfc3339_or_date;
 use varve_model::shell::quote;
 use varve_model::{METRIC_NAME, Matcher, TimeRange, format};
 use varve_promql::parse::{Options, parse_metric_selector};
-use varve_runtime::SystemClock;
 use varve_runtime::config::Settings;
+use varve_runtime::{Clock, SystemClock};
 
 use crate::cli::{Failure, print, print_warning};
 use crate::run::BucketTableStore;
@@ -152,10 +151,8 @@ fn other_bucket(path: &Path, config: &Config) -> Result<(String, BucketConfig), 
 
 /// Parses the value of a time flag: a UTC date, an RFC 3339 time or seconds since the epoch.
 pub(crate) fn parse_time(flag: &str, text: &str) -> Result<i64, Failure> {
-    parse_rfc3339_or_date(text).or_else(|| varve_api::parse_time(text).ok()).ok_or_else(|| {
-        format!("invalid {flag} {text:?}: expected a date, an RFC 3339 time or a Unix timestamp")
-            .into()
-    })
+    varve_api::parse_admin_time(text, SystemClock.now_ms())
+        .map_err(|cause| format!("invalid {flag} {text:?}: {cause}").into())
 }
 
 /// Parses the values of `--start`, which is inclusive, and of `--end`, which is exclusive.

@@ -37,7 +37,8 @@ pub(crate) async fn backfill(
     request: Request,
 ) -> Result<Response, ApiError> {
     let (form, rules) = read_request(request).await?;
-    let range = form.range()?.filter(|range| range.start > i64::MIN && range.end < i64::MAX);
+    let range = form.admin_range(state.clock.now_ms())?;
+    let range = range.filter(|range| range.start > i64::MIN && range.end < i64::MAX);
     let range = range.ok_or_else(|| ApiError::bad_data("start and end are required"))?;
     if range.is_empty() {
         return Err(ApiError::bad_data("end must not be before start"));

@@ -20,6 +20,8 @@ use crate::state::QueryState;
 const DEFAULT_RANGE_MS: i64 = 3_600_000;
 /// Length of the period without reads if `period` is omitted.
 const DEFAULT_PERIOD_MS: i64 = 30 * DAY_MS;
+/// Shortest duration that is accepted as a number of seconds. A smaller number means days or hours.
+const MIN_PLAIN_DURATION_MS: i64 = 3_600_000;
 
 pub(crate) async fn usage(
     state: QueryState,
@@ -61,6 +63,9 @@ fn positive_ms(name: &'static str, text: &str) -> Result<Option<i64>, ApiError> 
         return Ok(None);
     }
     match parse_duration_ns(text).map(|ns| ns / 1_000_000) {
+        Ok(1..MIN_PLAIN_DURATION_MS) if text.parse::<f64>().is_ok() => {
+            Err(ApiError::parameter(name, "the unit is missing; append a unit such as d, h or s"))
+        }
         Ok(ms) if ms > 0 => Ok(Some(ms)),
         Ok(_) => Err(ApiError::parameter(name, "must be positive")),
         Err(e) => Err(ApiError::parameter(name, e)),

@@ -51,6 +51,14 @@ impl<'a> NodeDeserializer<'a> {
             .ok_or_else(|| Error::custom(format!("expected {expected}")))
     }
 
+    fn integer<T: TryFrom<i128>>(self, expected: &str) -> Result<T, Error> {
+        let expected = match self.node.text().is_some_and(scalar::may_separate_thousands) {
+            true => "a whole number without a decimal point or thousands separators",
+            false => expected,
+        };
+        self.scalar(expected, |text| scalar::integer(text)?.try_into().ok())
+    }
+
     fn entries(self, entries: &'a [Entry]) -> Entries<'a> {
         Entries { parent: self, entries: entries.iter(), value: self.node }
     }
@@ -59,7 +67,7 @@ impl<'a> NodeDeserializer<'a> {
 macro_rules! deserialize_integers {
     ($expected:literal: $($method:ident => $visit:ident),*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-            visitor.$visit(self.scalar($expected, |text| scalar::integer(text)?.try_into().ok())?)
+            visitor.$visit(self.integer($expected)?)
         }
     )*};
 }

@@ -12,6 +12,7 @@ mod dialect;
 mod events;
 mod rewrite;
 mod scalar;
+mod spaces;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -52,5 +53,12 @@ impl ParseFailure {
     /// Returns text such as ` at line 3, column 5`, or an empty string.
     pub(super) fn location(&self) -> String {
         self.position.map(|position| format!(" at {position}")).unwrap_or_default()
+    }
+
+    /// Returns text such as `; line 3, column 5 has a no-break space`, or an empty string.
+    pub(super) fn space_hint(&self, input: &[u8]) -> String {
+        let input = String::from_utf8_lossy(input);
+        let hint = self.position.and_then(|position| spaces::describe(&input, position));
+        hint.map(|hint| format!("; {hint}")).unwrap_or_default()
     }
 }

@@ -2,6 +2,9 @@
 
 /// Parses a whole number, such as `-5`, `1_000`, `0x1F`, `010` (octal) or `1e+06`.
 pub(in crate::config) fn integer(text: &str) -> Option<i128> {
+    if may_separate_thousands(text) {
+        return None;
+    }
     let plain = text.replace('_', "").to_ascii_lowercase();
     let (sign, digits) = match plain.strip_prefix('-') {
         Some(digits) => (-1, digits),
@@ -16,6 +19,15 @@ pub(in crate::config) fn integer(text: &str) -> Option<i128> {
         // Helm renders large whole numbers with an exponent.
         Err(_) => float(text).filter(|number| number.fract() == 0.0).map(|number| number as i128),
     }
+}
+
+/// Returns whether the point in a number such as `500.000` may be a thousands separator.
+pub(super) fn may_separate_thousands(text: &str) -> bool {
+    let is_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
+    text.split_once('.').is_some_and(|(first, rest)| {
+        first.parse::<u64>().is_ok_and(|number| number > 0)
+            && rest.split('.').all(|group| group.len() == 3 && is_digits(group))
+    })
 }
 
 /// Parses a decimal number, `.inf`, `-.inf` or `.nan`.

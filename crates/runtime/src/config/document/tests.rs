@@ -65,6 +65,16 @@ fn numbers_and_booleans_are_read_for_targets_of_that_type() {
 }
 
 #[test]
+fn thousands_separators_are_rejected() {
+    for yaml in ["500.000", "'1.000'", "1.500", "2.000.000", "1500.000"] {
+        let error = parse::<u64>(yaml).expect_err(yaml).to_string();
+        assert!(error.contains("thousands separators"), "{yaml}: {error}");
+        assert!(parse::<ByteSize>(yaml).is_err(), "{yaml}");
+    }
+    assert_eq!(parse::<Vec<u64>>("[0.000, 500.0, 1.500e3]"), Ok(vec![0, 500, 1500]));
+}
+
+#[test]
 fn own_keys_override_merged_keys_and_earlier_merges_override_later_ones() {
     let yaml = "- &a {x: a, y: a}\n- &b {<<: *a, y: b, z: b}\n- {x: c, <<: [*a, *b], '>>': c}";
     let merged = &parse::<Value>(yaml).unwrap()[2];
