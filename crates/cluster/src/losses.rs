@@ -45,6 +45,9 @@ pub struct AcknowledgedLoss {
     pub summary: String,
     /// The time of the acknowledgment, in milliseconds since the epoch.
     pub acknowledged_ms: i64,
+    /// The record of the loss, or `None` if the table has not listed it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub loss: Option<Loss>,
 }
 
 impl Loss {
@@ -119,10 +122,11 @@ impl Table {
         }
         let count = self.acknowledged_losses.len();
         let of_nodes = self.losses.extract_if(.., |loss| nodes.contains(&loss.node));
-        for summary in of_nodes.map(|loss| loss.to_string()).chain(others.iter().cloned()) {
+        let others = others.iter().map(|summary| (summary.clone(), None));
+        for (summary, loss) in of_nodes.map(|loss| (loss.to_string(), Some(loss))).chain(others) {
             if self.acknowledged_losses.iter().all(|loss| loss.summary != summary) {
                 self.acknowledged_losses
-                    .push(AcknowledgedLoss { summary, acknowledged_ms: now_ms });
+                    .push(AcknowledgedLoss { summary, acknowledged_ms: now_ms, loss });
             }
         }
         Ok(!nodes.is_empty() || self.acknowledged_losses.len() > count)

@@ -35,6 +35,7 @@ pub struct Topology {
     /// The partitions that have a group that may hold samples of any tenant.
     unrestricted: BTreeSet<u32>,
     losses: Vec<Loss>,
+    acknowledged_losses: Vec<Loss>,
 }
 
 /// A replica group: the replicas of a partition that share one Raft log.
@@ -100,6 +101,9 @@ impl Topology {
             reach: table.reach.clone(),
             reach_since: table.reach_since,
             losses: table.losses.clone(),
+            acknowledged_losses: Vec::from_iter(
+                table.acknowledged_losses.iter().filter_map(|at| at.loss.clone()),
+            ),
             ..Self::default()
         };
         if topology.gateways.is_empty() {
@@ -231,14 +235,21 @@ impl Topology {
 
     /// Returns the possible data losses that may affect `tenant`.
     pub fn losses(&self, tenant: &str) -> Vec<&Loss> {
+        self.affecting(&self.losses, tenant)
+    }
+
+    /// Returns the acknowledged data losses that may affect `tenant`.
+    pub fn acknowledged_losses(&self, tenant: &str) -> Vec<&Loss> {
+        self.affecting(&self.acknowledged_losses, tenant)
+    }
+
+    fn affecting<'a>(&self, losses: &'a [Loss], tenant: &str) -> Vec<&'a Loss> {
         let is_in_reach = |lost: &BTreeSet<u32>| {
             let used = first_partitions(tenant, self.partitions(), self.reach(tenant) as usize);
             used.iter().any(|partition| lost.contains(partition))
         };
-        let of_tenant = self
-            .losses
-            .iter()
-            .filter(|loss| loss.tenant.as_ref().is_none_or(|only| only == tenant));
+        let of_tenant =
+            losses.iter().filter(|loss| loss.tenant.as_ref().is_none_or(|only| only == tenant));
         of_tenant.filter(|loss| loss.partitions.as_ref().is_none_or(is_in_reach)).collect()
     }
 

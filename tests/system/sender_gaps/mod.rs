@@ -165,6 +165,7 @@ fn searched_period_that_a_restore_has_lost_is_a_gap() {
     varve.terminate();
     run("restore", &["--yes"]);
     varve.start();
+    varve.cluster(&["acknowledge-loss", "0"]).expect("acknowledge the loss");
     wait_for("the lost hour is a gap", TIMEOUT, || {
         write(&varve, SystemClock.now_ms());
         let gaps = gaps_in(&http::get(&varve.url("/api/v1/senders"), &[]).json(), "eu");

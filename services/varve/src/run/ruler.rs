@@ -191,7 +191,8 @@ impl TenantSettings for SenderTenants {
 
     fn lost_periods(&self, tenant: &TenantId) -> Vec<TimeRange> {
         let topology = Arc::clone(&self.2.borrow());
-        let losses = topology.losses(tenant.as_str());
+        let mut losses = topology.losses(tenant.as_str());
+        losses.extend(topology.acknowledged_losses(tenant.as_str()));
         losses.into_iter().map(|loss| TimeRange::new(loss.from_ms, loss.to_ms)).collect()
     }
 
