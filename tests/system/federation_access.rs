@@ -156,6 +156,17 @@ fn source_with_a_fixed_tenant_belongs_only_to_its_tenants() {
         let sum = send(tenants, "query", &[("query", "sum(cost) or vector(0)")]).json();
         assert_eq!(sum["data"]["result"][0]["value"][1], expected.len().to_string(), "{tenants}");
     }
+
+    // A global endpoint lacks the old period only for the tenant of the bounded source.
+    let headers = json!({"Authorization": format!("Bearer {}", token("root"))});
+    let clusters = json!([{"label_value": "eu", "url": varve.url(""), "headers": headers}]);
+    let config = format!("federation: {{label: region, label_value: all, clusters: {clusters}}}");
+    let global = Varve::new(BINARY, "global", dir.path()).config(&config).started();
+    let query = |tenant| {
+        http::send(request(&global, "root", "query?query=cost").header("X-Scope-OrgID", tenant))
+    };
+    assert_ne!(query("anonymous").status, 200);
+    assert_owners(query("c"), &["c"], "global");
 }
 
 #[test]

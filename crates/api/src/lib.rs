@@ -36,4 +36,4 @@ pub use request::time::parse_admin_time;
 pub use router::router;
 pub use server::request_line::RequestRewriter;
 pub use server::serve;
-pub use services::{AllowedHost, AllowedOrigin, BuildInfo, ProcessInfo, Services};
+pub use services::{AllowedHost, AllowedOrigin, BuildInfo, ExternalPeriods, ProcessInfo, Services};

@@ -14,7 +14,6 @@ use tower_http::catch_panic::CatchPanicLayer;
 use tower_http::compression::CompressionLayer;
 use tower_http::compression::predicate::{DefaultPredicate, NotForContentType, Predicate};
 use varve_runtime::RateLimitedLog;
-use varve_wire::federation;
 
 use crate::handlers::rules::backfill::PROGRESS_CONTENT_TYPE;
 use crate::metrics::Metrics;
@@ -108,8 +107,7 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         .nest("/tenant/{tenant}", base.clone())
         .nest("/tenant/{tenant}/prometheus", base)
         .fallback(|| async { ApiError::unknown_route() });
-    if !services.external_periods.is_empty() {
-        let periods = Arc::from(federation::periods(&services.external_periods));
+    if let Some(periods) = services.external_periods {
         app = app.layer(from_fn_with_state(periods, report_external_periods));
     }
     let permissions = Arc::new(permissions);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use prometheus::Registry;
 use serde::{Deserialize, Serialize};
 use varve_auth::AccessPolicy;
-use varve_model::TimeRanges;
+use varve_model::{TenantId, TimeRanges};
 use varve_runtime::Clock;
 use varve_service::{
     Admin, PushStore, Querier, RequestPool, Rules, Senders, ServiceSlot, TenantRegistry, Tenants,
@@ -15,6 +15,10 @@ use varve_service::{
 use crate::middleware::deliver::Delivery;
 use crate::request::peer::Network;
 use crate::request::tenant::TenantHeader;
+
+/// Returns the periods that the queries of a tenant, or else of any tenant, read only from federated
+/// sources.
+pub type ExternalPeriods = Arc<dyn Fn(Option<&TenantId>) -> TimeRanges + Send + Sync>;
 
 /// The services and settings behind the HTTP API.
 ///
@@ -48,8 +52,8 @@ pub struct Services {
     pub process: ProcessInfo,
     /// The name and the local value of the label that federated queries add.
     pub federation_label: Option<(String, String)>,
-    /// The periods that queries read only from federated sources.
-    pub external_periods: TimeRanges,
+    /// The periods that queries read only from federated sources, if there are any.
+    pub external_periods: Option<ExternalPeriods>,
     /// Maximum size of a write request body before decompression, in bytes.
     pub max_write_body: usize,
     /// Memory for all requests other than writes.

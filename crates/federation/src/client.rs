@@ -155,8 +155,8 @@ pub(crate) trait ClusterClient: RemoteEngine {
     ) -> Result<ListResponse<BTreeMap<String, BTreeSet<Metadata>>>, Failure>;
 
     /// Returns the periods that the cluster reads only from its own federated sources, as of its latest
-    /// response.
-    fn external_periods(&self) -> TimeRanges {
+    /// response to the request.
+    fn external_periods(&self, _origin: &Origin) -> TimeRanges {
         TimeRanges::EMPTY
     }
 

@@ -17,8 +17,8 @@ use crate::remote_source::{RemoteSeries, RemoteSource};
 use crate::rule_results::{FederatedLists, FederatedSource};
 use crate::time_bounds::{BoundedDelegate, BoundedLists, BoundedSource, Timeline};
 use crate::{
-    ClusterConfig, Config, DividedSource, Evaluator, Federation, ListSource, ListUnion, Request,
-    Store, Stores,
+    ClusterConfig, Config, DividedSource, Evaluator, Federation, ListSource, ListUnion, Origin,
+    Request, Store, Stores,
 };
 
 /// The clusters with one value of the federation label.
@@ -159,9 +159,12 @@ impl Config {
         TimeRanges::from(TimeRange::ALL).without(&timeline.times_of(0))
     }
 
-    /// Returns the times that a federated cluster serves instead of the local cluster, for any tenant.
-    pub fn external_periods(&self) -> TimeRanges {
-        let timeline = self.local_timeline(|_| true);
+    /// Returns the times that a federated cluster serves instead of the local cluster, for `tenant` or
+    /// else for any tenant.
+    pub fn external_periods(&self, tenant: Option<&TenantId>, has_users: bool) -> TimeRanges {
+        let timeline = self.local_timeline(|cluster| {
+            tenant.is_none_or(|tenant| cluster.belongs_to(tenant.as_str(), has_users))
+        });
         timeline.times_of_any(|store| store > 0).without(&timeline.times_of(0))
     }
 
@@ -178,10 +181,12 @@ impl Federation {
     }
 
     /// Returns the times that the cluster with the index `cluster` serves, and the times that the other
-    /// stores of its member serve.
-    pub(crate) fn times_of(&self, cluster: usize) -> (TimeRanges, TimeRanges) {
-        let times = |MemberLayout { stores, timeline, .. }: &MemberLayout| {
-            let own = stores.iter().position(|store| *store == Some(cluster))?;
+    /// stores of its member serve, for the tenants of `origin`.
+    pub(crate) fn times_of(&self, cluster: usize, origin: &Origin) -> (TimeRanges, TimeRanges) {
+        let has_users = (self.has_users)();
+        let times = |member: &MemberLayout| {
+            let own = member.stores.iter().position(|store| *store == Some(cluster))?;
+            let timeline = member.timeline_with(&self.config, |one| origin.reads(one, has_users));
             Some((timeline.times_of(own), timeline.times_of_any(|other| other != own)))
         };
         self.members.iter().find_map(times).expect("each cluster belongs to a member")

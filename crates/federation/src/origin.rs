@@ -1,7 +1,11 @@
 //! The tenant and the client headers that accompany every call to a remote cluster.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 use reqwest::header::{HeaderMap, HeaderValue};
-use varve_model::TenantId;
+use varve_model::{TenantId, TimeRanges};
 
 use crate::ClusterConfig;
 
@@ -15,6 +19,8 @@ pub struct Origin {
     headers: HeaderMap,
     /// Whether a missing label could reveal a series that the user's matchers hide.
     pub(crate) needs_all_labels: bool,
+    /// The periods that each cluster reads from its own federated sources for these tenants, by URL.
+    pub(crate) external_periods: Arc<Mutex<BTreeMap<String, TimeRanges>>>,
 }
 
 impl Origin {
@@ -29,7 +35,8 @@ impl Origin {
             Some((name.parse().ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
         });
         let tenants = Vec::from_iter(tenants.iter().map(TenantId::as_str)).join("|");
-        Self { tenants, headers: headers.collect(), needs_all_labels: false }
+        let external_periods = Arc::default();
+        Self { tenants, headers: headers.collect(), needs_all_labels: false, external_periods }
     }
 
     /// Returns whether `cluster` belongs to one of the request's tenants.

@@ -33,9 +33,7 @@ impl Federation {
     pub fn progress<'a>(&'a self, origin: &'a Origin) -> BoxFuture<'a, Vec<ClusterProgress>> {
         let now = SystemClock.now_ms();
         let is_followed = |(at, cluster): &(usize, &Cluster)| {
-            cluster.config.kind == Kind::Varve
-                && origin.reads(&cluster.config, (self.has_users)())
-                && self.times_of(*at).0.contains(now)
+            cluster.config.kind == Kind::Varve && self.times_of(*at, origin).0.contains(now)
         };
         let clusters = self.clusters.iter().enumerate().filter(is_followed);
         Box::pin(join_all(clusters.map(|(_, cluster)| self.progress_of(cluster, origin))))

@@ -138,11 +138,12 @@ impl Request {
     /// Records that a cluster has responded for the times `read`. The result lacks the times that the
     /// cluster reads from its own federated sources, unless another store of its member serves them.
     pub(crate) fn record_read(&self, at: usize, read: impl FnOnce() -> TimeRanges) {
-        let external = self.federation.clusters[at].client.external_periods();
+        let external = self.federation.clusters[at].client.external_periods(&self.origin);
         if external.is_empty() {
             return;
         }
-        let lacking = external.without(&self.federation.times_of(at).1).intersection(&read());
+        let (_, of_others) = self.federation.times_of(at, &self.origin);
+        let lacking = external.without(&of_others).intersection(&read());
         for range in lacking.as_slice() {
             let mut state = self.state.lock();
             let all = state.external.entry(at).or_insert(*range);

@@ -42,7 +42,7 @@ pub(super) fn services() -> Services {
         build: Default::default(),
         process: Default::default(),
         federation_label: None,
-        external_periods: varve_model::TimeRanges::EMPTY,
+        external_periods: None,
         max_write_body: MAX_BODY,
         requests: Default::default(),
         delivery,

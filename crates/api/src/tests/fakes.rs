@@ -86,7 +86,7 @@ fn fixture_with_engine(
         build: BuildInfo { version: "9.9.9".to_owned(), revision: "abc".to_owned() },
         process: ProcessInfo { working_dir: "/here".to_owned(), host: "one".to_owned(), cores: 2 },
         federation_label: None,
-        external_periods: varve_model::TimeRanges::EMPTY,
+        external_periods: None,
         max_write_body: 1000,
         requests: Default::default(),
         delivery,

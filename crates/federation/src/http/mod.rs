@@ -60,8 +60,6 @@ pub(crate) struct HttpClient {
     tenant: Option<TenantId>,
     /// The time at which the cluster last declined to evaluate parts.
     declined_at: Mutex<Option<Instant>>,
-    /// See [`ClusterClient::external_periods`].
-    external_periods: Mutex<TimeRanges>,
 }
 
 /// The body of a Prometheus API error response.
@@ -145,7 +143,6 @@ impl HttpClient {
             headers,
             tenant,
             declined_at: Mutex::default(),
-            external_periods: Mutex::default(),
         })
     }
 
@@ -174,7 +171,7 @@ impl HttpClient {
         if response.status().is_success() {
             let periods = response.headers().get(EXTERNAL_PERIODS_HEADER);
             let periods = periods.and_then(|value| value.to_str().ok()).unwrap_or_default();
-            *self.external_periods.lock() = read_periods(periods);
+            origin.external_periods.lock().insert(self.base.clone(), read_periods(periods));
         }
         Ok(response)
     }
@@ -334,8 +331,8 @@ impl ClusterClient for HttpClient {
         self.list_metadata(origin, metric).await
     }
 
-    fn external_periods(&self) -> TimeRanges {
-        self.external_periods.lock().clone()
+    fn external_periods(&self, origin: &Origin) -> TimeRanges {
+        origin.external_periods.lock().get(&self.base).cloned().unwrap_or_default()
     }
 
     async fn progress(&self, origin: &Origin) -> Result<serde_json::Value, Failure> {

@@ -182,7 +182,7 @@ pub(crate) async fn serve(
         },
         process: process_info()?,
         federation_label: config.federation.local_label(),
-        external_periods: config.federation.external_periods(),
+        external_periods: external_periods(&config, node.deps.access.clone()),
         max_write_body: usize::try_from(config.server.max_write_body.0).unwrap_or(usize::MAX),
         requests: requests.clone(),
         delivery: delivery.clone(),
@@ -249,6 +249,14 @@ pub(crate) async fn serve(
         () = node.shutdown_requested() => tracing::info!("stopping after an internal shutdown request"),
     }
     node.stop().await
+}
+
+fn external_periods(config: &Config, access: AccessPolicy) -> Option<varve_api::ExternalPeriods> {
+    let federation = config.federation.clone();
+    if federation.external_periods(None, false).is_empty() {
+        return None;
+    }
+    Some(Arc::new(move |tenant| federation.external_periods(tenant, access.users().is_some())))
 }
 
 fn process_info() -> Result<varve_api::ProcessInfo, Failure> {
