@@ -162,10 +162,13 @@ impl Checkpoints {
         self.inner.lock().latest(id, i64::MIN).map(|(position, _)| position.clone())
     }
 
-    /// Returns the last time at which a process is known to have run a group, even if its rules only
-    /// waited. That time is `i64::MAX` while this process runs the group.
-    pub(crate) fn last_run_ms(&self, id: &str) -> Option<i64> {
-        self.inner.lock().positions(id, i64::MIN).map(|(_, saved_ms)| saved_ms).max()
+    /// Returns the last time at which a process is known to have run a group with the saved state
+    /// `version` or a later state, even if its rules only waited. That time is `i64::MAX` while this
+    /// process runs the group.
+    pub(crate) fn last_run_ms(&self, id: &str, version: i64) -> Option<i64> {
+        let inner = self.inner.lock();
+        let runs = inner.positions(id, i64::MIN).filter(|(at, _)| at.state_version >= version);
+        runs.map(|(_, saved_ms)| saved_ms).max()
     }
 
     /// Reads the position of a group that a running process evaluates, or is about to take over. The

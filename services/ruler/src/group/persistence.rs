@@ -66,11 +66,12 @@ impl Shared {
         saved.chain(positioned).collect()
     }
 
-    /// Returns whether a group has a saved state, and no ruler has run the group for
+    /// Returns whether a group has been run before, but no ruler has run it with its saved state for
     /// [`MAX_ALERT_STATE_AGE_MS`].
     pub(super) fn is_outdated(&self, saved: &SavedState) -> bool {
-        let saved_ms = self.store.version(&state::name(&saved.group)).max(saved.evaluated_ms);
-        let run_ms = saved_ms.max(self.checkpoints.last_run_ms(&saved.group).unwrap_or(0));
+        // A ruler that ran on the emptied bucket before a restore has not seen the restored state.
+        let version = self.store.version(&state::name(&saved.group));
+        let run_ms = version.max(self.checkpoints.last_run_ms(&saved.group, version).unwrap_or(0));
         run_ms > 0 && run_ms <= self.clock.now_ms() - MAX_ALERT_STATE_AGE_MS
     }
 
