@@ -52,6 +52,9 @@ pub struct BucketConfig {
     /// The endpoint and credentials, if they come from an objstore file.
     #[serde(skip)]
     pub connection: Option<Connection>,
+    /// The URL of Varve's bucket, if a second bucket inherits these settings from it.
+    #[serde(skip)]
+    pub inherited_from: Option<String>,
 }
 
 impl Default for BucketConfig {
@@ -68,6 +71,7 @@ impl Default for BucketConfig {
             storage_class: String::new(),
             single_writer: false,
             connection: None,
+            inherited_from: None,
         }
     }
 }
@@ -93,6 +97,7 @@ impl std::fmt::Debug for BucketConfig {
             .field("storage_class", &self.storage_class)
             .field("single_writer", &self.single_writer)
             .field("connection", &self.connection)
+            .field("inherited_from", &self.inherited_from)
             .finish()
     }
 }

@@ -13,6 +13,7 @@
 pub mod catalog;
 pub mod paths;
 
+mod address;
 mod block_listing;
 mod bucket;
 mod cache;
@@ -39,6 +40,7 @@ mod storage_class;
 mod suitability;
 mod upload;
 
+pub use address::BucketAddress;
 pub use block_listing::BlockListing;
 pub use bucket::{Bucket, DirListing, ObjectInfo, PutOutcome};
 pub use cache::{CacheConfig, CachedFiles, FileCache, Suspect};

@@ -21,6 +21,7 @@ use varve_disk::RealDisk;
 use varve_runtime::config::environment;
 use varve_runtime::hide_password;
 
+use crate::address::redirect_s3;
 use crate::http::Connector;
 use crate::local::LocalStore;
 use crate::{BucketConfig, BucketError, Result, google_credentials, storage_class};
@@ -92,6 +93,7 @@ pub fn unknown_options<'a>(url: &str, config: &'a BucketConfig) -> Vec<&'a str> 
 
 fn resolve(url: &str, config: &BucketConfig) -> Result<Target> {
     let fail = |detail: String| BucketError::Config { url: hide_password(url), detail };
+    let config = &config.for_url(url).map_err(fail)?;
     storage_class::validate(url, config).map_err(fail)?;
     let Some((scheme, rest)) = url.split_once("://") else {
         let remote = ["s3:", "s3a:", "az:", "azure:", "gs:", "gcs:", "file:", "memory:"];
@@ -157,17 +159,25 @@ fn prefixed(
 /// Returns the custom endpoint configured for a bucket, such as `http://minio:9000`. Returns `None`
 /// for the provider's default endpoint and for a local directory.
 pub fn endpoint(url: &str, config: &BucketConfig) -> Option<String> {
+    let is_for_credentials =
+        |key: &str| ["sts", "msi", "metadata", "identity"].iter().any(|part| key.contains(part));
+    option(url, config, |key| is_endpoint(key) && !is_for_credentials(key))
+}
+
+/// Returns the effective value of the provider option whose key in lower case `matches`.
+pub(crate) fn option(
+    url: &str,
+    config: &BucketConfig,
+    matches: impl Fn(&str) -> bool,
+) -> Option<String> {
     let prefixes = match url.split_once("://")?.0 {
         "s3" | "s3a" => S3_VARIABLES,
         "az" | "azure" => AZURE_VARIABLES,
         "gs" | "gcs" => GCS_VARIABLES,
         _ => return None,
     };
-    let is_for_credentials =
-        |key: &str| ["sts", "msi", "metadata", "identity"].iter().any(|part| key.contains(part));
     let all = variables(prefixes, config).into_iter().chain(configured_options(config));
-    let endpoint = all.rev().find(|(key, _)| is_endpoint(key) && !is_for_credentials(key));
-    endpoint.map(|(_, value)| value)
+    all.rev().find(|(key, _)| matches(key)).map(|(_, value)| value)
 }
 
 /// Returns the environment variables with the given prefixes that apply to a bucket, with their
@@ -266,7 +276,10 @@ fn s3(bucket: &str, config: &BucketConfig, retry: RetryConfig) -> Result<Store, 
         .with_client_options(default_client_options())
         .with_http_connector(connector(config));
     let set = |b: AmazonS3Builder, key: AmazonS3ConfigKey, value: &str| b.with_config(key, value);
-    let builder = configure(builder, S3_VARIABLES, config, set)?;
+    let mut builder = configure(builder, S3_VARIABLES, config, set)?;
+    if let Some(own_url) = &config.inherited_from {
+        builder = redirect_s3(builder, own_url, bucket)?;
+    }
     let built = builder.with_bucket_name(bucket).with_retry(retry).build();
     Ok(Arc::new(built.map_err(|e| e.to_string())?))
 }

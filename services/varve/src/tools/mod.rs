@@ -111,22 +111,23 @@ fn context(config: &Config) -> Result<Context, Failure> {
     Ok(Context {
         catalog: Catalog::open(bucket, Arc::new(SystemClock), config.catalog.clone())?,
         bucket_flag,
-        bucket_client: BucketConfig {
-            storage_class: String::new(),
-            ..config.bucket.client.clone()
-        },
+        bucket_client: config.bucket_client().for_second_bucket(&config.bucket_url()),
         data_dir: config.data_dir.clone(),
         print,
     })
 }
 
-/// Connects to the ingesters of the cluster that uses `bucket`.
-async fn ingesters(config: &Config, bucket: &Bucket) -> Result<Ingesters, Failure> {
+/// Returns the pool for a command's calls to the nodes.
+fn pool(config: &Config) -> Result<Pool, Failure> {
     let tls = &config.rpc.tls;
     let connector = tls.is_enabled().then(|| tls.connector()).transpose();
     let pool = Pool::new(config.rpc.clone(), Arc::new(LocalNetwork::new()));
-    let pool = pool.encrypted(connector.map_err(|e| format!("rpc.tls: {e}"))?);
-    Ok(Ingesters::connect(pool, Box::new(BucketTableStore(bucket.clone()))).await)
+    Ok(pool.encrypted(connector.map_err(|e| format!("rpc.tls: {e}"))?))
+}
+
+/// Connects to the ingesters of the cluster that uses `bucket`.
+async fn ingesters(config: &Config, bucket: &Bucket) -> Result<Ingesters, Failure> {
+    Ok(Ingesters::connect(pool(config)?, Box::new(BucketTableStore(bucket.clone()))).await)
 }
 
 /// Returns the check that `bucket` records no deletion of a tenant.
