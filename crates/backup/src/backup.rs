@@ -12,6 +12,9 @@ use varve_bucket::{Bucket, MissingPeriod, ObjectPath, paths};
 use varve_model::{Error, ErrorKind, TenantId, TimeRange};
 use varve_runtime::{Clock, random_bytes};
 
+use crate::blocks::is_damage;
+use crate::history::Origin;
+use crate::intact::Revisions;
 use crate::state::StateObjects;
 use crate::{BlockStore, IN_FLIGHT, Result};
 
@@ -44,6 +47,9 @@ pub struct SnapshotInfo {
     pub bytes: u64,
     /// The periods that the source had already lost.
     pub missing: Vec<MissingPeriod>,
+    /// The time of the newest sample, if it is known.
+    pub last_sample_ms: Option<i64>,
+    pub(crate) origin: Option<Origin>,
 }
 
 /// The JSON form of a [`SnapshotInfo`].
@@ -56,6 +62,8 @@ struct Summary {
     bytes: u64,
     /// The tenant, the start and the end of each period.
     missing: Vec<(Option<String>, i64, i64)>,
+    last_sample_ms: Option<i64>,
+    origin: Option<Origin>,
 }
 
 impl SnapshotInfo {
@@ -92,6 +100,18 @@ impl Backup {
         reads.buffered(IN_FLIGHT).try_collect().await
     }
 
+    /// Returns the summaries that are not damaged, oldest first.
+    pub(crate) async fn readable_snapshots(&self) -> Result<Vec<SnapshotInfo>> {
+        let reads = stream::iter(self.snapshot_ids().await?).map(|id| async move {
+            match self.snapshot(Some(id)).await {
+                Err(error) if is_damage(error.kind) => Ok(None),
+                read => read.map(Some),
+            }
+        });
+        let all: Vec<_> = reads.buffered(IN_FLIGHT).try_collect().await?;
+        Ok(all.into_iter().flatten().collect())
+    }
+
     /// Returns the summary of the snapshot `id`, or of the newest snapshot.
     ///
     /// # Errors
@@ -111,7 +131,16 @@ impl Backup {
             }
             summary => summary?,
         };
-        let Summary { format, complete_until_ms, tenants, blocks, bytes, missing } = summary;
+        let Summary {
+            format,
+            complete_until_ms,
+            tenants,
+            blocks,
+            bytes,
+            missing,
+            last_sample_ms,
+            origin,
+        } = summary;
         if format != FORMAT {
             return Err(Error::invalid(format!(
                 "snapshot {id} has format {format}, but this release reads only format {FORMAT}"
@@ -128,7 +157,16 @@ impl Backup {
         };
         let tenants = tenants.iter().map(|name| tenant(name)).collect::<Result<_>>()?;
         let missing = missing.into_iter().map(period).collect::<Result<_>>()?;
-        Ok(SnapshotInfo { id, complete_until_ms, tenants, blocks, bytes, missing })
+        Ok(SnapshotInfo {
+            id,
+            complete_until_ms,
+            tenants,
+            blocks,
+            bytes,
+            missing,
+            last_sample_ms,
+            origin,
+        })
     }
 
     /// Returns the IDs of all snapshots, oldest first.
@@ -139,7 +177,7 @@ impl Backup {
 
     /// Writes the summary of a snapshot, which completes the snapshot.
     pub(crate) async fn commit(&self, info: &SnapshotInfo) -> Result<()> {
-        let SnapshotInfo { id, complete_until_ms, blocks, bytes, .. } = *info;
+        let SnapshotInfo { id, complete_until_ms, blocks, bytes, last_sample_ms, .. } = *info;
         let tenants = info.tenants.iter().map(TenantId::to_string).collect();
         let missing = info.missing.iter().map(|MissingPeriod { tenant, range }| {
             (tenant.as_ref().map(TenantId::to_string), range.start, range.end)
@@ -151,6 +189,8 @@ impl Backup {
             blocks,
             bytes,
             missing: missing.collect(),
+            last_sample_ms,
+            origin: info.origin.clone(),
         };
         self.write(&summary_path(id), &summary).await
     }
@@ -166,6 +206,14 @@ impl Backup {
 
     pub(crate) async fn state(&self, id: Ulid) -> Result<StateObjects> {
         self.read(&state_path(id)).await
+    }
+
+    /// Returns the revisions that a snapshot has verified, or none if their list is missing or damaged.
+    pub(crate) async fn revisions(&self, id: Ulid) -> Result<Revisions> {
+        match self.read(&revisions_path(id)).await {
+            Err(error) if is_damage(error.kind) => Ok(Revisions::new()),
+            read => read,
+        }
     }
 
     pub(crate) fn blocks(&self) -> BlockStore {
@@ -224,4 +272,8 @@ pub(crate) fn catalog_path(id: Ulid, tenant: &TenantId) -> ObjectPath {
 
 pub(crate) fn state_path(id: Ulid) -> ObjectPath {
     contents_dir(id).join("state")
+}
+
+pub(crate) fn revisions_path(id: Ulid) -> ObjectPath {
+    contents_dir(id).join("revisions")
 }

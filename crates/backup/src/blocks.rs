@@ -95,7 +95,7 @@ impl BlockStore {
         self.blocks_dir(tenant).join(&block.to_string())
     }
 
-    fn blocks_dir(&self, tenant: &TenantId) -> ObjectPath {
+    pub(crate) fn blocks_dir(&self, tenant: &TenantId) -> ObjectPath {
         self.root.join(tenant.as_str()).join("blocks")
     }
 
@@ -142,6 +142,14 @@ impl BlockStore {
         }
     }
 
+    /// Reads all files of a block, and returns whether they exist and have their checksums.
+    pub(crate) async fn is_whole(&self, tenant: &TenantId, block: &BlockEntry) -> Result<bool> {
+        let Some((meta, _)) = self.metadata(tenant, block).await? else { return Ok(false) };
+        let result = varve_block::verify(&meta, &self.files(tenant, block.id)).await;
+        let result = result.map(drop).map_err(Error::from);
+        Ok(DamagedBlock::from_result(tenant, block.id, result)?.is_none())
+    }
+
     /// Verifies the `blocks` that are not quarantined, and returns the damaged ones.
     pub(crate) async fn verify_all(
         &self,
@@ -161,9 +169,4 @@ impl BlockStore {
             checks.buffer_unordered(BLOCKS_IN_FLIGHT).try_collect().await;
         Ok(results?.into_iter().flatten().collect())
     }
-}
-
-/// Returns the URL of a bucket or the path of a directory, in a form that can be compared.
-pub(crate) fn location(bucket: &Bucket) -> &str {
-    bucket.url().trim_start_matches("file://").trim_end_matches('/')
 }

@@ -3,29 +3,31 @@
 //! A backup only reads its source, so garbage collection can delete the blocks of the version that
 //! it copies. The backup then continues with the newest version, and keeps the blocks that it has.
 
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::time::Duration;
 
 use ulid::Ulid;
 use varve_bucket::catalog::{CatalogContents, UndoRecord};
-use varve_bucket::{Catalog, MissingPeriod, paths};
-use varve_model::{Error, ErrorKind, TenantId, TimeRange};
+use varve_bucket::{Catalog, paths};
+use varve_model::{Error, ErrorKind, TenantId};
 
-use crate::backup::{catalog_path, state_path};
-use crate::blocks::{is_damage, location};
+use crate::backup::{catalog_path, revisions_path, state_path};
+use crate::history::{Origin, Succession, TenantCatalog};
+use crate::intact::{Copies, Revisions};
 use crate::lock::{Lock, Operation};
-use crate::restore::UNFINISHED;
+use crate::restore::periods;
 use crate::state::StateObjects;
 use crate::transfer::Transfer;
-use crate::{Backup, BlockStore, Coverage, DamagedBlock, Progress, Result, Roles, SnapshotInfo};
+use crate::{Backup, BlockStore, DamagedBlock, Progress, Result, Roles, SnapshotInfo};
 
 /// Interval at which a backup checks whether a concurrent pruning has ended.
 const PRUNE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The state of one call of [`Backup::create`].
+/// The state of one attempt of [`Backup::create`].
 struct Creation<'a> {
     backup: &'a Backup,
     source: &'a Catalog,
-    roles: &'a dyn Roles,
+    succession: Succession<'a>,
     skips_damaged: bool,
     progress: &'a Progress,
 }
@@ -33,14 +35,16 @@ struct Creation<'a> {
 impl Backup {
     /// Creates a snapshot of the bucket of `source`, which may be in use and is only read. The snapshot
     /// appears atomically, and is durable on return. After a failure, the next call copies only the
-    /// remaining files.
+    /// remaining blocks.
     ///
-    /// With `skips_damaged`, the snapshot records the periods of damaged blocks as missing.
+    /// With `skips_damaged`, the snapshot records the periods of damaged and lost blocks as missing. If
+    /// the previous snapshot has these periods, the new snapshot starts a new history.
     ///
     /// # Errors
-    /// Returns `Corrupt` if a block is damaged and not quarantined, if a tenant of the previous snapshot
-    /// is lost, or if a restore has not finished. Also fails if the source has no
-    /// catalog, or if a bucket is unavailable.
+    /// Returns `Conflict` if the snapshots belong to another cluster, and `Corrupt` if the source has
+    /// lost samples of the previous snapshot or has an unfinished restore. These errors precede all
+    /// writes. Also fails if a block is damaged and not quarantined, if the source has no catalog, or
+    /// if a bucket is unavailable.
     pub async fn create(
         &self,
         source: &Catalog,
@@ -49,16 +53,16 @@ impl Backup {
         progress: &Progress,
     ) -> Result<SnapshotInfo> {
         let root = self.bucket.list_dir(&paths::root()).await?;
-        let is_inside = self.bucket.endpoint() == source.bucket().endpoint()
-            && location(&self.bucket).starts_with(&format!("{}/", location(source.bucket())));
+        let is_inside = self.bucket.address().is_inside(&source.bucket().address());
         if is_inside || root.dirs.iter().any(|dir| dir == paths::probe().as_str()) {
             return Err(Error::invalid(format!(
                 "{} is part of a Varve bucket or of a plain copy; back up to another bucket or prefix",
                 self.url()
             )));
         }
-        let creation = Creation { backup: self, source, roles, skips_damaged, progress };
         loop {
+            let succession = Succession::examine(self, source, roles, skips_damaged).await?;
+            let creation = Creation { backup: self, source, succession, skips_damaged, progress };
             if let Some(info) =
                 self.with_lock(Operation::Create, async |lock| creation.attempt(lock).await).await?
             {
@@ -98,25 +102,46 @@ impl Creation<'_> {
         // The clock of the previous backup may have been ahead.
         let id =
             backup.new_id().max(previous.map_or(Ulid::nil(), |id| Ulid(id.0.saturating_add(1))));
-        let Coverage { shipped_until_ms, missing } = self.roles.coverage(bucket).await?;
+        let verified = match previous {
+            Some(id) => backup.revisions(id).await?,
+            None => Revisions::new(),
+        };
+        let succession = &self.succession;
         let mut info = SnapshotInfo {
             id,
             complete_until_ms: i64::MIN,
             tenants: Vec::new(),
             blocks: 0,
             bytes: 0,
-            missing,
+            missing: succession.coverage.missing.clone(),
+            last_sample_ms: None,
+            origin: None,
         };
-        let (tenants, mut versions) = (self.source.tenants().await?, Vec::new());
+        let mut tenants = BTreeSet::from_iter(self.source.tenants().await?);
+        tenants.extend(succession.tenants().cloned());
+        let (tenants, mut versions) = (Vec::from_iter(tenants), Vec::new());
+        let (mut history, mut markers) = (succession.history.clone(), BTreeMap::new());
+        let mut revisions = Revisions::new();
+        let (from, to) = (&BlockStore::of_bucket(bucket), &backup.blocks());
         for tenant in &tenants {
-            let contents = self.copy_tenant(tenant, previous, &mut info.missing).await?;
+            let saved = succession.saved_catalog(tenant).await?;
+            let transfer = Transfer { from, to, tenant, progress: self.progress };
+            let mut copies = Copies::list(transfer, &verified).await?;
+            let (current, damaged) = self.copy_tenant(tenant, &saved.contents, &mut copies).await?;
+            revisions.extend(copies.into_revisions().await?);
+            // The bucket may have lost samples since it was examined.
+            let losses = succession.losses(&saved, &current, &damaged).await?;
+            succession.check(&losses)?;
+            history.take_if(|_| !losses.is_empty());
+            let TenantCatalog { mut contents, marker_ms, .. } = current;
+            let omitted = contents.omit_blocks(|id| damaged.contains(&id));
+            let lost = losses.iter().map(|loss| loss.period.range).collect();
+            info.missing.extend(periods(tenant, &omitted.union(&lost)));
             versions.push(contents.version);
             if contents.version > 0 {
                 backup.write(&catalog_path(id, tenant), &contents).await?;
-                info.tenants.push(tenant.clone());
-                info.blocks += contents.blocks.len() as u64;
-                info.bytes += contents.blocks.iter().map(|block| block.size()).sum::<u64>();
-                info.complete_until_ms = info.complete_until_ms.max(contents.complete_until_ms());
+                markers.extend(marker_ms.map(|ms| (tenant.to_string(), ms)));
+                info.add(tenant, &contents);
             }
         }
         if info.tenants.is_empty() {
@@ -125,8 +150,15 @@ impl Creation<'_> {
                 bucket.url()
             )));
         }
-        self.check_source(&mut info, previous).await?;
-        info.complete_until_ms = shipped_until_ms.unwrap_or(info.complete_until_ms);
+        info.complete_until_ms =
+            succession.coverage.shipped_until_ms.unwrap_or(info.complete_until_ms);
+        info.origin = Some(Origin {
+            bucket: bucket.address(),
+            history: history.unwrap_or_else(|| id.to_string()),
+            restored_ms: succession.restored_ms,
+            markers,
+        });
+        backup.write(&revisions_path(id), &revisions).await?;
         // The state is read last, so that it records all deletions up to the copied versions.
         let mut state = StateObjects::read(bucket, &tenants).await?;
         tenants
@@ -144,92 +176,45 @@ impl Creation<'_> {
         Ok(Some(info))
     }
 
-    /// Keeps a damaged bucket from replacing a good snapshot. A purged tenant still has a catalog.
-    async fn check_source(&self, info: &mut SnapshotInfo, previous: Option<Ulid>) -> Result<()> {
-        let mut lost = match previous {
-            Some(id) => match self.backup.snapshot(Some(id)).await {
-                Err(error) if is_damage(error.kind) => Vec::new(),
-                previous => previous?.tenants,
-            },
-            None => Vec::new(),
-        };
-        lost.retain(|tenant| !info.tenants.contains(tenant));
-        let defect = match lost.first() {
-            Some(tenant) => Some(format!("lacks tenant {tenant}, which the previous snapshot has")),
-            None => {
-                info.missing.contains(&UNFINISHED).then(|| "has an unfinished restore".to_owned())
-            }
-        };
-        if let Some(defect) = defect.filter(|_| !self.skips_damaged) {
-            let url = self.source.bucket().url();
-            let text = format!(
-                "bucket {url} {defect}; restore the bucket first, or pass --skip-damaged-blocks"
-            );
-            return Err(Error::new(ErrorKind::Corrupt, text));
-        }
-        let all_times = |tenant| MissingPeriod { tenant: Some(tenant), range: TimeRange::ALL };
-        info.missing.extend(lost.into_iter().map(all_times));
-        Ok(())
-    }
-
-    /// Copies the blocks of a recent version of a tenant's catalog, and returns that version.
-    async fn copy_tenant(
+    /// Copies the blocks of a recent version of a tenant's catalog. Returns that version, and its
+    /// damaged blocks if they are skipped.
+    async fn copy_tenant<'t>(
         &self,
-        tenant: &TenantId,
-        previous: Option<Ulid>,
-        missing: &mut Vec<MissingPeriod>,
-    ) -> Result<CatalogContents> {
-        let known = match previous {
-            Some(id) => self.backup.catalog(id, tenant).await,
-            None => Ok(CatalogContents::default()),
-        };
-        let known = known
-            .or_else(|error| is_damage(error.kind).then(CatalogContents::default).ok_or(error))?;
-        let (from, to) = (&BlockStore::of_bucket(self.source.bucket()), &self.backup.blocks());
-        let transfer = Transfer { from, to, tenant, progress: self.progress };
-        let mut contents = self.newest_contents(tenant, &known).await?;
+        tenant: &'t TenantId,
+        known: &CatalogContents,
+        copies: &mut Copies<'_>,
+    ) -> Result<(TenantCatalog<'t>, HashSet<Ulid>)> {
+        let mut current = TenantCatalog::read(self.source, tenant, known).await?;
         loop {
-            let mut damaged = transfer.run(&contents.blocks, &to.list(tenant).await?).await?;
+            let mut damaged = copies.complete(&current.contents.blocks).await?;
             let is_needed = |of: &CatalogContents, damaged: &DamagedBlock| {
                 of.blocks
                     .iter()
                     .any(|block| block.id == damaged.id && block.quarantine_reason.is_none())
             };
-            damaged.retain(|block| is_needed(&contents, block));
-            let Some(first) = damaged.first() else { return Ok(contents) };
-            let newest = self.newest_contents(tenant, &contents).await?;
-            if damaged.iter().all(|block| is_needed(&newest, block)) {
+            damaged.retain(|block| is_needed(&current.contents, block));
+            let Some(first) = damaged.first() else { return Ok((current, HashSet::new())) };
+            let newest = TenantCatalog::read(self.source, tenant, &current.contents).await?;
+            if damaged.iter().all(|block| is_needed(&newest.contents, block)) {
                 if !self.skips_damaged {
                     let advice = "restore the block, or pass --skip-damaged-blocks";
                     return Err(Error::new(ErrorKind::Corrupt, format!("{first}; {advice}")));
                 }
-                let periods = contents.omit_blocks(|id| damaged.iter().any(|block| block.id == id));
-                missing.extend(
-                    periods
-                        .as_slice()
-                        .iter()
-                        .map(|&range| MissingPeriod { tenant: Some(tenant.clone()), range }),
-                );
-                return Ok(contents);
+                return Ok((current, damaged.iter().map(|block| block.id).collect()));
             }
-            contents = newest;
+            current = newest;
         }
     }
+}
 
-    async fn newest_contents(
-        &self,
-        tenant: &TenantId,
-        known: &CatalogContents,
-    ) -> Result<CatalogContents> {
-        loop {
-            let newest = self.source.reload(tenant).await?;
-            match newest.contents(known).await {
-                Err(error)
-                    if error.is_version_gone()
-                        && self.source.reload(tenant).await?.version() > newest.version() => {}
-                contents => return Ok(contents?),
-            }
-        }
+impl SnapshotInfo {
+    /// Adds the catalog of a tenant to the summary.
+    fn add(&mut self, tenant: &TenantId, contents: &CatalogContents) {
+        self.tenants.push(tenant.clone());
+        self.blocks += contents.blocks.len() as u64;
+        self.bytes += contents.blocks.iter().map(|block| block.size()).sum::<u64>();
+        self.complete_until_ms = self.complete_until_ms.max(contents.complete_until_ms());
+        self.last_sample_ms = self.last_sample_ms.max(contents.last_sample_ms());
     }
 }
 

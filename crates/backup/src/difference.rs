@@ -66,6 +66,6 @@ fn newer_periods(restored: &CatalogContents, stored: &CatalogContents) -> TimeRa
 }
 
 /// Returns the IDs of `block` and of all blocks that were compacted into it.
-fn with_sources(block: &BlockEntry) -> impl Iterator<Item = &Ulid> {
+pub(crate) fn with_sources(block: &BlockEntry) -> impl Iterator<Item = &Ulid> {
     block.sources.iter().chain([&block.id])
 }

@@ -15,10 +15,14 @@ mod blocks;
 mod create;
 mod deletions;
 mod difference;
+mod history;
+mod intact;
 mod lock;
+mod losses;
 mod prune;
 mod restore;
 mod restore_point;
+mod restore_record;
 mod roles;
 mod state;
 mod transfer;
@@ -30,7 +34,7 @@ pub use difference::Difference;
 pub use prune::{Keep, PruneReport};
 pub use restore::{Restore, RestoreReport};
 pub use restore_point::RestorePoint;
-pub use roles::{Coverage, Roles, TenantState};
+pub use roles::{BucketUse, Coverage, Expiry, IsPastFn, Roles, TenantState};
 pub use transfer::Progress;
 
 /// The result of an operation on a backup.

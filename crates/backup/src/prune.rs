@@ -12,13 +12,16 @@ use crate::lock::{Lock, Operation};
 use crate::state::delete_all;
 use crate::{Backup, IN_FLIGHT, Result};
 
-/// The snapshots to keep. A snapshot is kept if it meets either condition, or if it is the newest.
+/// The snapshots to keep. A snapshot is kept if it meets either condition, if it is the newest, or if
+/// it belongs to an earlier history.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Keep {
     /// Number of the newest snapshots.
     pub last: usize,
     /// Maximum age.
     pub within: Duration,
+    /// Whether the snapshots of earlier histories are pruned too.
+    pub prunes_all_histories: bool,
 }
 
 /// The result of pruning.
@@ -28,6 +31,8 @@ pub struct PruneReport {
     pub removed: Vec<Ulid>,
     /// Number of remaining snapshots.
     pub kept: usize,
+    /// Number of the remaining snapshots that were exempt, because they belong to earlier histories.
+    pub exempt: usize,
     /// Size of the deleted files in bytes, or `None` if a backup is running and may need them.
     pub freed_bytes: Option<u64>,
 }
@@ -44,6 +49,11 @@ impl Backup {
         self.with_lock(Operation::Prune, async |lock| {
             let is_in_use = self.is_running(Operation::Create).await?;
             let mut kept = self.snapshot_ids().await?;
+            let exempt = match keep.prunes_all_histories {
+                true => Vec::new(),
+                false => self.earlier_histories().await?,
+            };
+            kept.retain(|id| !exempt.contains(id));
             let oldest_ms = self
                 .clock
                 .now_ms()
@@ -54,11 +64,20 @@ impl Backup {
             for id in &removed {
                 self.remove(*id).await?;
             }
+            kept.extend_from_slice(&exempt);
             let freed_bytes =
                 if is_in_use { None } else { Some(self.delete_unneeded(&kept, lock).await?) };
-            Ok(PruneReport { removed, kept: kept.len(), freed_bytes })
+            Ok(PruneReport { removed, kept: kept.len(), exempt: exempt.len(), freed_bytes })
         })
         .await
+    }
+
+    /// Returns the snapshots that do not belong to the newest history.
+    async fn earlier_histories(&self) -> Result<Vec<Ulid>> {
+        let all = self.readable_snapshots().await?;
+        let newest = all.iter().rev().find_map(|snapshot| snapshot.origin.as_ref());
+        let earlier = all.iter().filter(|of| newest.is_some_and(|newest| !newest.includes(of)));
+        Ok(earlier.map(|snapshot| snapshot.id).collect())
     }
 
     /// Returns the directories that hold the objects of `snapshots`.

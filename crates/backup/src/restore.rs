@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use ulid::Ulid;
 use varve_block::BlockEntry;
 use varve_bucket::catalog::{CatalogContents, ListedDeletion};
-use varve_bucket::{BlockListing, Catalog, MissingPeriod, ObjectPath, paths};
+use varve_bucket::{Catalog, MissingPeriod, ObjectPath, paths};
 use varve_model::{Error, ErrorKind, TenantId, TimeRange, TimeRanges};
 
-use crate::blocks::location;
 use crate::deletions::{is_record_of, read_deletions, scheduled_purges};
+use crate::restore_record::RestoreRecord;
 use crate::state::{StateObjects, delete_all, delete_dir};
 use crate::transfer::{Transfer, is_present};
 use crate::{BlockStore, DamagedBlock, Difference, Progress, RestorePoint, Result, Roles, Undo};
@@ -182,12 +182,18 @@ impl Restore {
         delete_dir(bucket, &paths::cluster()).await?;
         bucket.delete(&paths::has_cluster()).await?;
         self.state.write_changes(bucket, &self.stored_state).await?;
+        let mut versions = BTreeMap::new();
         for (tenant, contents) in catalogs {
-            self.target.install(&tenant, contents).await?;
+            versions.insert(tenant.to_string(), self.target.install(&tenant, contents).await?);
             // The cuts of discarded blocks can be shipped again.
             delete_dir(bucket, &paths::gone(&tenant)).await?;
         }
         delete_all(bucket, self.discarded_objects()).await?;
+        let (time_ms, snapshot) =
+            (self.target.now_ms(), self.point.snapshot.map(|id| id.to_string()));
+        RestoreRecord { time_ms, bucket: bucket.address(), snapshot, versions }
+            .write(bucket)
+            .await?;
         if bucket.probed_ms().await?.is_some() || !bucket.list(&paths::cluster()).await?.is_empty()
         {
             return Err(self.in_use());
@@ -211,11 +217,11 @@ impl Restore {
         missing
     }
 
-    /// Returns whether the source is a plain copy that seems to be the target. Equal URLs can also
-    /// have other endpoints.
+    /// Returns whether the source is a plain copy that seems to be the target. The server is ignored,
+    /// because it can have several endpoints.
     fn is_in_place(&self) -> bool {
         let BlockStore { bucket, root } = &self.point.blocks;
-        location(bucket) == location(self.target.bucket()) && *root == paths::root()
+        bucket.address().url == self.target.bucket().address().url && *root == paths::root()
     }
 
     /// Copies the blocks that are not intact in the target, and releases the quarantined blocks that
@@ -240,7 +246,7 @@ impl Restore {
         let damaged = ids(&to.verify_all(tenant, &present, progress).await?);
         copied.extend(present.into_iter().filter(|block| damaged.contains(&block.id)));
         let transfer = Transfer { from: &self.point.blocks, to, tenant, progress };
-        let mut damaged = transfer.run(&copied, &BlockListing::default()).await?;
+        let mut damaged = transfer.run(&copied).await?;
         let unreadable = ids(&damaged);
         for block in blocks.iter_mut() {
             if unreadable.contains(&block.id) {
@@ -310,7 +316,7 @@ impl RestoreReport {
     }
 }
 
-fn periods(tenant: &TenantId, ranges: &TimeRanges) -> Vec<MissingPeriod> {
+pub(crate) fn periods(tenant: &TenantId, ranges: &TimeRanges) -> Vec<MissingPeriod> {
     ranges
         .as_slice()
         .iter()

@@ -9,7 +9,7 @@ use varve_bucket::{Catalog, CatalogConfig, MissingPeriod, ObjectPath, paths};
 use varve_model::{Error, ErrorKind, TenantId, TimeRange};
 
 use crate::state::StateObjects;
-use crate::{Backup, BlockStore, Result, Roles};
+use crate::{Backup, BlockStore, Result, Roles, SnapshotInfo};
 
 /// The catalogs, blocks and state objects of a bucket at one time.
 pub struct RestorePoint {
@@ -23,6 +23,8 @@ pub struct RestorePoint {
     pub complete_until_ms: i64,
     /// The earlier periods that the catalogs lack.
     pub missing: Vec<MissingPeriod>,
+    /// The ID of the snapshot, or `None` for a plain copy.
+    pub(crate) snapshot: Option<Ulid>,
     pub(crate) state: StateObjects,
     /// The records of deletions and purges in the later snapshots.
     pub(crate) later_records: StateObjects,
@@ -53,6 +55,14 @@ impl RestorePoint {
         for tenant in &info.tenants {
             catalogs.insert(tenant.clone(), backup.catalog(info.id, tenant).await?);
         }
+        // The deletions of a clone do not apply to the original, unless the clone has replaced it.
+        let all = backup.readable_snapshots().await?;
+        let buckets = [Some(&info), all.last()].map(|of| Some(&of?.origin.as_ref()?.bucket));
+        let is_of_clone = |later: &&SnapshotInfo| {
+            later.origin.as_ref().is_some_and(|origin| !buckets.contains(&Some(&origin.bucket)))
+        };
+        let of_clones = all.iter().filter(is_of_clone).map(|later| later.id);
+        let ignored: Vec<Ulid> = of_clones.chain(ignored.iter().copied()).collect();
         for later in backup
             .snapshot_ids()
             .await?
@@ -75,6 +85,7 @@ impl RestorePoint {
             blocks: backup.blocks(),
             complete_until_ms: info.complete_until_ms,
             missing: info.missing,
+            snapshot: Some(info.id),
             state: backup.state(info.id).await?,
             later_records,
         })
@@ -123,6 +134,7 @@ impl RestorePoint {
             blocks: BlockStore::of_bucket(bucket),
             complete_until_ms,
             missing,
+            snapshot: None,
             state,
             later_records: StateObjects::default(),
         })

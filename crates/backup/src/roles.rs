@@ -1,8 +1,8 @@
 //! The knowledge of Varve's roles that backups and restores need.
 
 use async_trait::async_trait;
-use varve_bucket::{Bucket, MissingPeriod};
-use varve_model::TenantId;
+use varve_bucket::{Bucket, BucketAddress, MissingPeriod};
+use varve_model::{Labels, TenantId};
 
 use crate::Result;
 
@@ -27,9 +27,42 @@ pub enum TenantState {
     Purged,
 }
 
+/// Returns whether retention removes a series, given its labels, the age of its samples in
+/// milliseconds, and whether these are raw samples.
+pub type IsPastFn = Box<dyn Fn(&Labels, i64, bool) -> bool>;
+
+/// The limits by which the compactors remove the data of a tenant.
+pub struct Expiry {
+    /// The retention.
+    pub is_past: IsPastFn,
+    /// Whether `compactor.max_bucket_size` is set.
+    pub has_size_limit: bool,
+}
+
+/// The state of the bucket from which earlier snapshots were made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BucketUse {
+    /// A cluster runs on the bucket.
+    Running,
+    /// The bucket has tenants, but no running cluster was found.
+    Stopped,
+    /// The bucket is empty or unreachable.
+    Gone,
+}
+
 /// Interprets the objects that the roles store in a bucket.
-#[async_trait]
-pub trait Roles: Send + Sync {
+#[async_trait(?Send)]
+pub trait Roles {
+    /// Reads the limits that the compactors of `bucket` apply to a tenant.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable.
+    async fn expiry(&self, bucket: &Bucket, tenant: &TenantId) -> Result<Expiry>;
+
+    /// Examines another bucket, and only reads it. A cluster counts as running if it responds, or if
+    /// it has probed its bucket recently and after `since_ms`.
+    async fn use_of(&self, bucket: &BucketAddress, since_ms: Option<i64>) -> BucketUse;
+
     /// Reads the coverage of `bucket` from its cluster table. Contacts no node.
     ///
     /// # Errors

@@ -44,8 +44,12 @@ impl StateObjects {
     /// Reads the shared state of a bucket and the records of `tenants`.
     pub(crate) async fn read(bucket: &Bucket, tenants: &[TenantId]) -> Result<Self> {
         let dirs = tenants.iter().flat_map(paths::tenant_records).chain(paths::shared_state());
-        let lists = stream::iter(dirs.collect::<Vec<_>>())
-            .map(|dir| async move { bucket.list(&dir).await });
+        Self::read_dirs(bucket, dirs.collect()).await
+    }
+
+    /// Reads all objects in `dirs`.
+    pub(crate) async fn read_dirs(bucket: &Bucket, dirs: Vec<ObjectPath>) -> Result<Self> {
+        let lists = stream::iter(dirs).map(|dir| async move { bucket.list(&dir).await });
         let objects: Vec<ObjectInfo> = lists.buffered(IN_FLIGHT).try_concat().await?;
         let reads = stream::iter(objects).map(|ObjectInfo { path, size, .. }| async move {
             let read =

@@ -1,5 +1,5 @@
 //! Copies blocks between a bucket and a backup. A file becomes visible only after its checksum was
-//! verified, so an interrupted transfer can continue with the files that are still absent.
+//! verified, so a damaged source replaces no intact file.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -47,60 +47,43 @@ pub(crate) struct Transfer<'a> {
 }
 
 impl Transfer<'_> {
-    /// Copies the files of `blocks` that are not among the `present` files of the destination.
-    /// Returns the blocks that are damaged or missing in the source.
-    pub(crate) async fn run(
-        &self,
-        blocks: &[BlockEntry],
-        present: &BlockListing,
-    ) -> Result<Vec<DamagedBlock>> {
-        let mut blocks: Vec<&BlockEntry> =
-            blocks.iter().filter(|block| !is_present(block, present)).collect();
+    /// Copies `blocks`, and returns those that are damaged or missing in the source.
+    pub(crate) async fn run(&self, blocks: &[BlockEntry]) -> Result<Vec<DamagedBlock>> {
+        let mut blocks: Vec<&BlockEntry> = blocks.iter().collect();
         // Compaction replaces the newest blocks first.
         blocks.sort_by_key(|block| std::cmp::Reverse(block.range.end));
         self.progress.plan(blocks.iter().map(|block| block.size()).sum());
         let memory = &Semaphore::new(MAX_MEMORY_KIB as usize);
         let copies = stream::iter(blocks).map(|block| async move {
-            DamagedBlock::from_result(
-                self.tenant,
-                block.id,
-                self.copy(block, present, memory).await,
-            )
+            DamagedBlock::from_result(self.tenant, block.id, self.copy(block, memory).await)
         });
         let results: Result<Vec<_>, Error> =
             copies.buffer_unordered(BLOCKS_IN_FLIGHT).try_collect().await;
         Ok(results?.into_iter().flatten().collect())
     }
 
-    async fn copy(
-        &self,
-        block: &BlockEntry,
-        present: &BlockListing,
-        memory: &Semaphore,
-    ) -> Result<()> {
+    async fn copy(&self, block: &BlockEntry, memory: &Semaphore) -> Result<()> {
         let [from, to] = &[self.from, self.to].map(|store| store.block_dir(self.tenant, block.id));
         let metadata = &self.from.metadata(self.tenant, block).await?;
-        if metadata.is_none() && present.defect(block).is_some() {
+        if metadata.is_none() {
             // Queries do not need `block.json`, and each page has its own checksum.
             self.from.verify(self.tenant, block).await?;
         }
         let copies = block.files.iter().map(|(name, file)| async move {
-            if present.size(block.id, name) != Some(file.size) {
-                let kib =
-                    u32::try_from(self.to.bucket.copy_memory(file.size) >> 10).unwrap_or(u32::MAX);
-                let _memory = memory.acquire_many(kib.min(MAX_MEMORY_KIB)).await;
-                let crc32c = metadata.as_ref().map(|(meta, _)| meta.files[name].crc32c);
-                let source = CopySource {
-                    bucket: &self.from.bucket,
-                    path: &from.join(name),
-                    size: file.size,
-                    crc32c,
-                };
-                match self.to.bucket.copy(source, &to.join(name)).await {
-                    // Queries do not need the filter file either.
-                    Err(error) if name == FILTER_FILE && is_damage(error.kind()) => {}
-                    copied => copied?,
-                }
+            let kib =
+                u32::try_from(self.to.bucket.copy_memory(file.size) >> 10).unwrap_or(u32::MAX);
+            let _memory = memory.acquire_many(kib.min(MAX_MEMORY_KIB)).await;
+            let crc32c = metadata.as_ref().map(|(meta, _)| meta.files[name].crc32c);
+            let source = CopySource {
+                bucket: &self.from.bucket,
+                path: &from.join(name),
+                size: file.size,
+                crc32c,
+            };
+            match self.to.bucket.copy(source, &to.join(name)).await {
+                // Queries do not need the filter file either.
+                Err(error) if name == FILTER_FILE && is_damage(error.kind()) => {}
+                copied => copied?,
             }
             self.progress.advance(file.size);
             Ok::<_, Error>(())

@@ -20,6 +20,7 @@ use prometheus::Registry;
 use tokio::sync::Mutex;
 use varve_disk::Disk;
 use varve_runtime::trace::Span;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::health::Health;
 use crate::hedge::Hedger;
@@ -54,6 +55,8 @@ pub struct ObjectInfo {
     pub size: u64,
     /// Last modification time according to the store's clock, in milliseconds since the epoch.
     pub modified_ms: i64,
+    /// A hash of the entity tag, which changes with the content, or 0 if the store has no tags.
+    pub tag: u64,
 }
 
 /// The result of a non-recursive listing.
@@ -176,11 +179,6 @@ impl Bucket {
     /// Returns the URL that the bucket was opened with.
     pub fn url(&self) -> &str {
         &self.0.url
-    }
-
-    /// Returns the custom endpoint, which distinguishes the buckets with one URL at different providers.
-    pub fn endpoint(&self) -> Option<String> {
-        crate::open::endpoint(&self.0.url, &self.0.config)
     }
 
     /// Returns whether `bucket.client.single_writer` is set.
@@ -474,6 +472,7 @@ fn info(meta: ObjectMeta) -> ObjectInfo {
         path: ObjectPath::listed(meta.location),
         size: meta.size,
         modified_ms: meta.last_modified.timestamp_millis(),
+        tag: meta.e_tag.map_or(0, |tag| xxh3_64(tag.trim_matches('"').as_bytes())),
     }
 }
 

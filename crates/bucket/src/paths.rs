@@ -27,6 +27,7 @@
 //! __varve/cluster/<name>                        the cluster table (docs/formats/cluster.md)
 //! __varve/has-cluster                           marker: the bucket has had a cluster
 //! __varve/missing/<start>_<end>_<tenant>        marker: a restore could not recover this period
+//! __varve/restored                              the last restore (docs/formats/backup.md)
 //! __varve/queried/<tenant>/<id>.json            selectors that queries have used
 //! __varve/rules/<tenant>/<namespace>/<group>    an uploaded rule group
 //! __varve/rules-state/<hash>.json               alert state of a rule group
@@ -128,6 +129,11 @@ pub(crate) fn written() -> ObjectPath {
 /// Returns the directory of the periods that a restore could not recover.
 pub(crate) fn missing() -> ObjectPath {
     probe().join("missing")
+}
+
+/// Returns the path of the record of the last restore of the whole bucket.
+pub fn restored() -> ObjectPath {
+    probe().join("restored")
 }
 
 /// Returns the directories that hold the rules, alert state and other durable state of all tenants.

@@ -23,6 +23,7 @@ use std::process::ExitCode;
 
 pub use cli::Failure;
 pub use run::{JoinedNode, Node, NodeDeps, OpenNode, RunningNode, ServiceSlots};
+use tools::backup::ShipError;
 
 /// Executes the command line of this process.
 #[expect(clippy::print_stderr, reason = "prints the error of a failed command")]
@@ -32,7 +33,7 @@ pub fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("varve: {error}");
-            ExitCode::FAILURE
+            if error.is::<ShipError>() { ShipError::EXIT_STATUS.into() } else { ExitCode::FAILURE }
         }
     }
 }

@@ -12,6 +12,7 @@ use varve_model::{TimeRange, TimeRanges, WINDOW_MS, window_end};
 use super::error::Result;
 use super::format::{Leaf, Manifest};
 use super::{CutKey, ListedDeletion, Snapshot};
+use crate::paths;
 
 /// Maximum number of concurrent leaf reads.
 const READS_IN_FLIGHT: usize = 64;
@@ -83,6 +84,32 @@ impl CatalogContents {
             CutKey::of(block).inspect(|cut| _ = self.cuts.remove(cut));
         }
         lost.iter().map(|block| self.needed_period(block)).collect()
+    }
+
+    /// Returns the time of the newest sample, in milliseconds since the epoch.
+    pub fn last_sample_ms(&self) -> Option<i64> {
+        self.blocks.iter().filter(|block| !block.is_derived_rollup()).map(|b| b.max_time).max()
+    }
+
+    /// Returns the ends of the windows that have a leaf or fresh entries, even without blocks.
+    pub fn windows(&self) -> BTreeSet<i64> {
+        let blocks = self.blocks.iter().map(|block| window_end(block.range.end));
+        let cuts = self.cuts.iter().map(|cut| cut.window_end);
+        blocks.chain(cuts).chain(self.leaves.keys().copied()).collect()
+    }
+
+    /// Returns the windows of the cuts that `later` lacks. Omits the cuts of leaves that have no
+    /// blocks in this version, and that commits drop after `dedup_window_ms`.
+    pub fn forgotten_cuts(&self, later: &Self, dedup_window_ms: i64) -> TimeRanges {
+        let used: BTreeSet<i64> = self.blocks.iter().map(|b| window_end(b.range.end)).collect();
+        let oldest_ms = later.created_ms.saturating_sub(dedup_window_ms);
+        let is_dropped = |window: &i64| {
+            let leaf = self.leaves.get(window).and_then(|name| paths::parse_leaf_name(name));
+            !used.contains(window)
+                && leaf.is_some_and(|(token, _)| token.timestamp_ms().cast_signed() <= oldest_ms)
+        };
+        let windows = self.cuts.difference(&later.cuts).map(|cut| cut.window_end);
+        windows.filter(|window| !is_dropped(window)).map(TimeRange::window).collect()
     }
 
     /// Estimates the time up to which the version has all samples, like

@@ -32,6 +32,18 @@ impl Inner {
 }
 
 impl Catalog {
+    /// Returns the modification time of a tenant's marker in milliseconds since the epoch, if the
+    /// marker exists. Only the first commit, a rebuild and a restore write the marker.
+    ///
+    /// # Errors
+    /// Fails if the bucket is unavailable.
+    pub async fn marker_ms(&self, tenant: &TenantId) -> Result<Option<i64>> {
+        match self.bucket().head(&paths::has_catalog(tenant)).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            found => Ok(Some(found?.modified_ms)),
+        }
+    }
+
     /// Rebuilds a tenant's catalog from its blocks if the catalog is lost.
     ///
     /// # Errors

@@ -56,14 +56,23 @@ pub async fn create_snapshot(
         .iter()
         .try_for_each(|period| print(&format!("warning: {}", describe_missing(period))))?;
     print(&format!(
-        "created snapshot {} with {} tenants and {} blocks ({}, copied {}); it has all samples up to {}",
+        "created snapshot {} with {} tenants and {} blocks ({}, copied {}); it {}",
         info.id,
         info.tenants.len(),
         info.blocks,
         bytes(info.bytes),
         bytes(copied),
-        utc_or_unknown(info.complete_until_ms)
+        describe_end(info.complete_until_ms, info.last_sample_ms)
     ))
+}
+
+/// Describes the end of a snapshot. Later samples exist if the ingesters have shipped early.
+pub(super) fn describe_end(complete_until_ms: i64, last_sample_ms: Option<i64>) -> String {
+    let complete = format!("has all samples up to {}", utc_or_unknown(complete_until_ms));
+    match last_sample_ms.filter(|last_ms| *last_ms > complete_until_ms) {
+        Some(last_ms) => format!("{complete}, and the shipped samples up to {}", utc(last_ms)),
+        None => complete,
+    }
 }
 
 /// Prints a table of the snapshots, oldest first.
@@ -94,6 +103,7 @@ pub async fn list_snapshots(backup: &Backup, print: PrintFn) -> Result<(), Comma
 }
 
 /// Reads every byte of the snapshot `id` or of the newest snapshot, and verifies its checksum.
+/// Makes the next backup replace the damaged blocks.
 ///
 /// # Errors
 /// Fails if a block is damaged, after all blocks have been verified, or if the backup is unavailable.
@@ -105,16 +115,34 @@ pub async fn verify_snapshot(
     let info = backup.snapshot(id).await?;
     let (damaged, read) =
         with_progress(print, async |progress| backup.verify(&info, progress).await).await?;
+    if !damaged.is_empty() {
+        // Pruning may have removed the snapshot in the meantime, together with its files.
+        backup.snapshot(Some(info.id)).await?;
+    }
     damaged.iter().try_for_each(|block| print(&block.to_string()))?;
+    let mut advice = "the next backup copies them again if Varve's bucket has them".to_owned();
+    for block in &damaged {
+        if let Err(error) = backup.note_damage(block).await {
+            advice = format!(
+                "failed to record the damage: {error}; delete their directories from the backup, so that the next backup copies them again"
+            );
+            break;
+        }
+    }
     info.missing
         .iter()
         .try_for_each(|period| print(&format!("warning: {}", describe_missing(period))))?;
     match damaged.len() {
-        0 => print(&format!("verified snapshot {} ({}); all blocks are intact", info.id, bytes(read))),
+        0 => print(&format!(
+            "verified snapshot {} ({}); all blocks are intact",
+            info.id,
+            bytes(read)
+        )),
         count => Err(format!(
-            "{count} of {} blocks of snapshot {} are damaged; delete their directories from the backup, so that the next backup copies them again",
+            "{count} of {} blocks of snapshot {} are damaged; {advice}",
             info.blocks, info.id
-        ).into()),
+        )
+        .into()),
     }
 }
 
@@ -127,8 +155,13 @@ pub async fn prune_snapshots(
     keep: Keep,
     print: PrintFn,
 ) -> Result<(), CommandError> {
-    let PruneReport { removed, kept, freed_bytes } = backup.prune(keep).await?;
+    let PruneReport { removed, kept, exempt, freed_bytes } = backup.prune(keep).await?;
     removed.iter().try_for_each(|id| print(&format!("removed snapshot {id}")))?;
+    if exempt > 0 {
+        print(&format!(
+            "{exempt} snapshots are exempt, because they belong to an earlier history; to remove them, run `varve backup prune` with --all-histories"
+        ))?;
+    }
     print(&match freed_bytes {
         Some(freed) => format!("kept {kept} snapshots, and deleted {} of files", bytes(freed)),
         None => format!(

@@ -3,15 +3,15 @@
 use std::time::Instant;
 
 use varve_backup::{Restore, RestorePoint, RestoreReport, Roles, Undo};
-use varve_bucket::catalog::ListedDeletion;
+use varve_bucket::catalog::{CatalogContents, ListedDeletion};
 use varve_bucket::{Catalog, MissingPeriod};
 use varve_model::{TenantId, TimeRange, TimeRanges};
 
-use super::backup::{PROGRESS_INTERVAL, with_progress};
+use super::backup::{PROGRESS_INTERVAL, describe_end, with_progress};
 use super::{CommandError, PrintFn};
 use crate::endpoint::selector;
 use crate::restore::{Destination, Restored, Selection, TenantRestore};
-use crate::table::{self, describe_missing, describe_periods, utc, utc_or_unknown};
+use crate::table::{self, describe_missing, describe_periods, utc};
 
 /// The options of a restore.
 #[derive(Clone, Debug, Default)]
@@ -37,7 +37,7 @@ pub async fn restore_bucket(
     print: PrintFn,
 ) -> Result<(), CommandError> {
     let (name, bucket) = (point.name.clone(), target.bucket());
-    print(&format!("{name} has all samples up to {}", utc_or_unknown(point.complete_until_ms)))?;
+    print_end(&point, print)?;
     let restore = Restore::plan(point, target, &options.undo, roles).await?;
     let discards = print_plan(&restore, print)?;
     let consent = "the restore discards newer data of the bucket, and needs --yes";
@@ -78,6 +78,11 @@ pub async fn restore_bucket(
         )
         .into()),
     }
+}
+
+fn print_end(point: &RestorePoint, print: PrintFn) -> Result<(), CommandError> {
+    let last_ms = point.catalogs.values().filter_map(CatalogContents::last_sample_ms).max();
+    print(&format!("{} {}", point.name, describe_end(point.complete_until_ms, last_ms)))
 }
 
 /// Prints the effect of a restore, and returns whether it discards anything.
@@ -123,7 +128,7 @@ pub async fn restore_tenant(
 ) -> Result<(), CommandError> {
     let RestoreOptions { undo, dry_run, .. } = options;
     let (name, tenant, range) = (point.name.clone(), selection.tenant.clone(), selection.range);
-    print(&format!("{name} has all samples up to {}", utc_or_unknown(point.complete_until_ms)))?;
+    print_end(&point, print)?;
     for failure in destination.ingesters.iter().flat_map(|ingesters| &ingesters.failures) {
         print(&format!("warning: {failure}; restored samples may replace its unshipped samples"))?;
     }

@@ -26,15 +26,15 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 type Outcome = (Vec<String>, Option<v1::ReplicasResponse>);
 
 /// A client for all ingesters of the cluster.
-pub(super) struct Ingesters {
-    pub(super) topology: watch::Receiver<Arc<Topology>>,
-    pub(super) pool: Arc<Pool>,
+pub(crate) struct Ingesters {
+    pub(crate) topology: watch::Receiver<Arc<Topology>>,
+    pub(crate) pool: Arc<Pool>,
 }
 
 impl Ingesters {
     /// Ships the data of all partitions and returns the IDs of the new blocks. If `only` is set,
     /// ships only the partitions that contain those samples.
-    pub(super) async fn ship(&self, only: Option<v1::Samples>) -> Result<Vec<String>, Error> {
+    pub(crate) async fn ship(&self, only: Option<v1::Samples>) -> Result<Vec<String>, Error> {
         let request = v1::ShipRequest { only };
         let call = |mut client: IngestClient<Channel>| {
             let request = request.clone();

@@ -62,6 +62,7 @@ use varve_telemetry::{ExportSettings, ProcessCollector, TraceExport};
 use crate::cli::{Failure, RunFlags};
 use access::TlsEndpoints;
 pub(crate) use check::check_config;
+pub(crate) use ingesters::Ingesters;
 pub(crate) use limits::retention;
 use listen::Listeners;
 pub use node::{JoinedNode, Node, NodeDeps, OpenNode, RunningNode};

@@ -3,15 +3,14 @@
 use clap::Args;
 use ulid::Ulid;
 use varve_backup::{RestorePoint, Undo};
-use varve_compactor::latest_retention;
 use varve_config::Config;
 use varve_migrate::Scratch;
 use varve_migrate::commands::{Context, RestoreOptions, restore_bucket, restore_tenant};
 use varve_migrate::restore::{Destination, Selection};
-use varve_model::{Error, TenantId, format};
+use varve_model::{TenantId, format};
 use varve_runtime::Files;
 
-use super::backup::{BackupLocation, StoredRoles};
+use super::backup::{BackupLocation, StoredRoles, published_retention};
 use super::{
     check_may_write, cluster_format, context, ingesters, parse_range, parse_selector, tenant_check,
 };
@@ -70,12 +69,13 @@ pub(crate) async fn run(flags: RestoreFlags) -> Result<(), Failure> {
     let point = RestorePoint::read(
         &flags.location.open_existing(&config)?,
         (flags.snapshot, &flags.ignore_snapshot),
-        &StoredRoles,
+        &StoredRoles(&config),
     )
     .await?;
     let context = context(&config)?;
     let Some(selection) = selection else {
-        return restore_bucket(point, &context.catalog, &StoredRoles, &options, print).await;
+        return restore_bucket(point, &context.catalog, &StoredRoles(&config), &options, print)
+            .await;
     };
     if !flags.dry_run {
         check_may_write(&config)?;
@@ -103,10 +103,7 @@ async fn destination(
 ) -> Result<Destination, Failure> {
     let bucket = context.catalog.bucket();
     // The compactors may have another configuration than this command.
-    let parse = |text: &str| {
-        parse_selector("retention rule", text).map_err(|e| Error::invalid(e.to_string()))
-    };
-    let limits = match latest_retention(bucket, tenant, parse).await? {
+    let limits = match published_retention(bucket, tenant).await? {
         Some(published) => published,
         None => retention(config.overrides(&mut Files::default(), print_warning)?.tenant(tenant)),
     };

@@ -174,7 +174,7 @@ pub(super) async fn restore_of_bucket(history: &History, backups: &Backups, rng:
 }
 
 /// Inverts one byte of an object.
-async fn corrupt(store: &InMemory, path: &object_store::path::Path) {
+pub(super) async fn corrupt(store: &InMemory, path: &object_store::path::Path) {
     let mut bytes = store.get(path).await.unwrap().bytes().await.unwrap().to_vec();
     let middle = bytes.len() / 2;
     bytes.get_mut(middle).into_iter().for_each(|byte| *byte = !*byte);

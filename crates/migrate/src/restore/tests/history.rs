@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use object_store::memory::InMemory;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
@@ -14,7 +15,7 @@ use varve_compactor::Retention;
 use varve_model::{DAY_MS, FloatSamples, Matcher, TimeRange, WEEK_MS, WINDOW_MS, window_end};
 use varve_runtime::{Clock, ManualClock};
 
-use super::site::{Sample, Samples, Site, labels, tenant};
+use super::site::{Sample, Samples, Site, labels, short_lived, tenant};
 use crate::MigrateError;
 use crate::import::new_id;
 use crate::import::undo::undo;
@@ -46,7 +47,7 @@ impl History {
     pub(super) fn new(rng: &mut StdRng) -> Self {
         let mut days = |choices: &[i64]| *choices.choose(rng).unwrap() * DAY_MS;
         let retention = Retention {
-            rules: vec![(vec![Matcher::equal("series", "3")], days(&[0, 0, 3]))],
+            rules: vec![(short_lived(), days(&[0, 0, 3]))],
             others: days(&[0, 0, 8]),
             raw: days(&[0, 1, 2]),
             rollups_after: days(&[0, 1]),
@@ -192,7 +193,7 @@ impl History {
     }
 
     /// Runs the compactor. The model leaves open when exactly a sample past its retention is removed.
-    async fn compact(&mut self, force: bool) {
+    pub(super) async fn compact(&mut self, force: bool) {
         self.site.compact(force).await;
         let stored = self.site.samples().await;
         assert_eq!(&stored - self.current(), Samples::new(), "compaction has revived samples");
@@ -203,6 +204,12 @@ impl History {
             .collect();
         assert!(lost.is_empty(), "compaction, retention or a deletion has removed {lost:?}");
         self.record(stored).await;
+    }
+
+    /// Continues the history in another bucket, with the samples of that bucket.
+    pub(super) async fn replace_bucket(&mut self, store: InMemory) {
+        self.site = self.site.with_store(store);
+        self.record(self.site.samples().await).await;
     }
 
     async fn record(&mut self, samples: Samples) {

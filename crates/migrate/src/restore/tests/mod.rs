@@ -1,8 +1,10 @@
 //! Generated schedules of a bucket's life, with backups and plain copies that are slow, reordered or
-//! killed. Each restore must equal the model, or name the periods that it lacks.
+//! killed. Each restore must equal the model, or name the periods that it lacks. The last
+//! backup follows an accident or a planned change, and must not prune history that the bucket lacks.
 //!
 //! `VARVE_SEED` selects the first schedule, and `VARVE_CASES` their number.
 
+mod accidents;
 mod checks;
 mod copies;
 mod history;
@@ -37,6 +39,7 @@ async fn run_schedule(seed: u64) {
         _ if rng.random_bool(0.3) => checks::restore_of_tenant(&history, &backups, rng).await,
         _ => checks::restore_of_copy(&history, &mut copy, rng).await,
     }
+    accidents::backup_after_event(history, &backups, rng).await;
 }
 
 #[test]

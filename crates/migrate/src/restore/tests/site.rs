@@ -10,12 +10,12 @@ use object_store::ObjectStore;
 use object_store::memory::InMemory;
 use prometheus::Registry;
 use tempfile::TempDir;
-use varve_backup::{Coverage, Roles, TenantState};
+use varve_backup::{BucketUse, Coverage, Expiry, Roles, TenantState};
 use varve_block::merge::merge_chunks;
-use varve_bucket::{Bucket, BucketConfig, Catalog, CatalogConfig};
-use varve_compactor::{Config, Deps, Membership, Retention, RetentionSource};
+use varve_bucket::{Bucket, BucketAddress, BucketConfig, Catalog, CatalogConfig};
+use varve_compactor::{Config, Deps, Membership, Retention, RetentionSource, latest_retention};
 use varve_model::rollup::RollupNeeds;
-use varve_model::{DAY_MS, Error, FloatSamples, Labels, TenantId, TimeRange};
+use varve_model::{DAY_MS, Error, FloatSamples, Labels, Matcher, TenantId, TimeRange};
 use varve_runtime::config::HumanDuration;
 use varve_runtime::{Clock, ManualClock};
 
@@ -39,6 +39,11 @@ pub(super) fn labels(series: u8) -> Labels {
     Labels::from_pairs([("__name__", "m"), ("series", series.to_string().as_str())]).unwrap()
 }
 
+/// Returns the selector of the only retention rule.
+pub(super) fn short_lived() -> Vec<Matcher> {
+    vec![Matcher::equal("series", "3")]
+}
+
 pub(super) fn bucket(store: Arc<dyn ObjectStore>) -> Bucket {
     Bucket::from_store(store, &BucketConfig::default(), Default::default())
 }
@@ -46,8 +51,21 @@ pub(super) fn bucket(store: Arc<dyn ObjectStore>) -> Bucket {
 /// The roles of a cluster whose ingesters ship every write at once.
 pub(super) struct ShippingRoles;
 
-#[async_trait]
+#[async_trait(?Send)]
 impl Roles for ShippingRoles {
+    async fn expiry(&self, bucket: &Bucket, tenant: &TenantId) -> Result<Expiry, Error> {
+        let retention =
+            latest_retention(bucket, tenant, |_| Ok(short_lived())).await?.unwrap_or_default();
+        let is_past = move |labels: &Labels, age_ms, is_raw| {
+            retention.exceeded_limit(labels, age_ms, is_raw).is_some()
+        };
+        Ok(Expiry { is_past: Box::new(is_past), has_size_limit: false })
+    }
+
+    async fn use_of(&self, _: &BucketAddress, _: Option<i64>) -> BucketUse {
+        BucketUse::Gone
+    }
+
     async fn coverage(&self, _: &Bucket) -> Result<Coverage, Error> {
         Ok(Coverage { shipped_until_ms: Some(i64::MAX), missing: Vec::new() })
     }

@@ -1,0 +1,361 @@
+//! Decides whether a bucket may add a snapshot to a backup, and which snapshots it may replace.
+//!
+//! A *history* is a sequence of snapshots of one bucket, in which no snapshot lacks samples of its
+//! predecessor by accident. Pruning stays within the newest history. A bucket that has lost samples
+//! is refused, and so is a clone. An accepted loss and a move to another bucket start a new history.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use serde::{Deserialize, Serialize};
+use ulid::Ulid;
+use varve_bucket::catalog::CatalogContents;
+use varve_bucket::{BucketAddress, Catalog, MissingPeriod};
+use varve_model::date::CivilTime;
+use varve_model::{Error, ErrorKind, TenantId, TimeRanges};
+
+use crate::blocks::is_damage;
+use crate::losses::{CatalogChange, Comparison};
+use crate::restore::{UNFINISHED, periods};
+use crate::restore_record::RestoreRecord;
+use crate::{Backup, BucketUse, Coverage, Result, Roles, SnapshotInfo};
+
+/// The advice of each refusal.
+const START_ANEW: &str =
+    "to start anew, back up to another bucket, prefix or directory, which keeps these snapshots";
+
+/// The bucket of a snapshot. Release 0.3.0 does not record it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    pub(crate) bucket: BucketAddress,
+    /// The ID of the first snapshot of the history.
+    pub(crate) history: String,
+    /// The time of the bucket's last restore, in milliseconds since the epoch.
+    pub(crate) restored_ms: Option<i64>,
+    /// The modification time of each tenant's catalog marker, in milliseconds since the epoch.
+    pub(crate) markers: BTreeMap<String, i64>,
+}
+
+impl Origin {
+    /// Returns whether `snapshot` belongs to this history.
+    pub(crate) fn includes(&self, snapshot: &SnapshotInfo) -> bool {
+        snapshot.id.to_string() >= self.history
+            && snapshot.origin.as_ref().is_none_or(|origin| origin.bucket == self.bucket)
+    }
+}
+
+/// A recent version of a tenant's catalog in the bucket.
+pub(crate) struct TenantCatalog<'a> {
+    pub(crate) tenant: &'a TenantId,
+    pub(crate) contents: CatalogContents,
+    /// The modification time of the catalog's marker, which was read before `contents`.
+    pub(crate) marker_ms: Option<i64>,
+}
+
+impl<'a> TenantCatalog<'a> {
+    /// Reads the newest version. The leaves that `known` has are not read again.
+    pub(crate) async fn read(
+        source: &Catalog,
+        tenant: &'a TenantId,
+        known: &CatalogContents,
+    ) -> Result<Self> {
+        let marker_ms = source.marker_ms(tenant).await?;
+        loop {
+            let newest = source.reload(tenant).await?;
+            match newest.contents(known).await {
+                Err(error)
+                    if error.is_version_gone()
+                        && source.reload(tenant).await?.version() > newest.version() => {}
+                contents => return Ok(Self { tenant, contents: contents?, marker_ms }),
+            }
+        }
+    }
+
+    /// Returns whether the catalog's marker is the one that it had at the time of `snapshot`.
+    fn has_marker_of(&self, snapshot: &SnapshotInfo) -> bool {
+        match &snapshot.origin {
+            Some(origin) => origin.markers.get(self.tenant.as_str()) == self.marker_ms.as_ref(),
+            None => self.marker_ms.is_some_and(|ms| ms <= snapshot.time_ms()),
+        }
+    }
+}
+
+/// A tenant's catalog in a snapshot.
+#[derive(Default)]
+pub(crate) struct SavedCatalog<'a> {
+    snapshot: Option<&'a SnapshotInfo>,
+    pub(crate) contents: CatalogContents,
+}
+
+/// The relation of a bucket to the snapshots of a backup.
+pub(crate) struct Succession<'a> {
+    backup: &'a Backup,
+    source: &'a Catalog,
+    roles: &'a dyn Roles,
+    accepts_losses: bool,
+    /// The coverage of the bucket, which was read before all catalogs.
+    pub(crate) coverage: Coverage,
+    /// The time of the bucket's last restore, in milliseconds since the epoch.
+    pub(crate) restored_ms: Option<i64>,
+    /// That restore, unless a snapshot follows it.
+    restore: Option<RestoreRecord>,
+    /// The snapshot whose samples the bucket must have, and then the others of its history.
+    predecessors: Vec<SnapshotInfo>,
+    /// The ID of the first snapshot of the history that the bucket continues, if there is one.
+    pub(crate) history: Option<String>,
+}
+
+impl<'a> Succession<'a> {
+    /// Compares the bucket of `source` with the snapshots of `backup`. Writes nothing.
+    ///
+    /// # Errors
+    /// Returns `Conflict` if the snapshots belong to another cluster. Unless `accepts_losses` is set,
+    /// returns `Corrupt` if the bucket has lost samples or has an unfinished restore.
+    pub(crate) async fn examine(
+        backup: &'a Backup,
+        source: &'a Catalog,
+        roles: &'a dyn Roles,
+        accepts_losses: bool,
+    ) -> Result<Self> {
+        let (bucket, address) = (source.bucket(), source.bucket().address());
+        let mut snapshots = backup.readable_snapshots().await?;
+        snapshots.reverse();
+        let origins = || snapshots.iter().filter_map(|of| Some((of, of.origin.as_ref()?)));
+        let own = origins().map(|(_, origin)| origin).find(|origin| origin.bucket == address);
+        let other = origins().next().filter(|(_, origin)| origin.bucket != address);
+        let restore = RestoreRecord::read(bucket).await?;
+        let restored_ms = restore.as_ref().map(|restore| restore.time_ms);
+        let restore = restore.filter(|restore| match snapshots.first() {
+            Some(newest) if newest.origin.is_none() => restore.time_ms > newest.time_ms(),
+            _ => own.is_none_or(|own| own.restored_ms != restored_ms),
+        });
+        let coverage = roles.coverage(bucket).await?;
+        let mut succession = Self {
+            backup,
+            source,
+            roles,
+            accepts_losses,
+            coverage,
+            restored_ms,
+            restore,
+            predecessors: Vec::new(),
+            history: None,
+        };
+        if succession.coverage.missing.contains(&UNFINISHED) && !accepts_losses {
+            let text = format!(
+                "bucket {} has an unfinished restore; restore the bucket first, or pass --skip-damaged-blocks",
+                bucket.url()
+            );
+            return Err(Error::new(ErrorKind::Corrupt, text));
+        }
+        match (own, other) {
+            // If two buckets have snapshots, the backup belongs to the one with the older history.
+            (Some(own), Some((_, other))) if succession.restore.is_none() => {
+                if other.history < own.history {
+                    return Err(succession.other_cluster(other));
+                }
+                succession.continue_history(Some(own), &snapshots).await?;
+            }
+            (_, Some((newest, other))) => succession.take_over(newest, other, &snapshots).await?,
+            (own, None) => succession.continue_history(own, &snapshots).await?,
+        }
+        Ok(succession)
+    }
+
+    /// Checks a bucket that has made the snapshots of `origin`. `snapshots` are sorted newest first.
+    async fn continue_history(
+        &mut self,
+        origin: Option<&Origin>,
+        snapshots: &[SnapshotInfo],
+    ) -> Result<()> {
+        let own = snapshots.iter().filter(|of| origin.is_none_or(|origin| origin.includes(of)));
+        let own: Vec<&SnapshotInfo> = own.collect();
+        self.set_predecessors(own.iter().copied(), snapshots);
+        let (lost, _) = self.compare_all().await?;
+        self.check(&lost)?;
+        self.history = match own.first().map(|newest| &newest.origin) {
+            Some(Some(origin)) if lost.is_empty() => Some(origin.history.clone()),
+            Some(None) if lost.is_empty() && self.restore.is_none() => self.adopt(&own).await?,
+            _ => None,
+        };
+        Ok(())
+    }
+
+    /// Checks a bucket that replaces the bucket of `newest`, which is the snapshot with `origin`.
+    async fn take_over(
+        &mut self,
+        newest: &SnapshotInfo,
+        origin: &Origin,
+        snapshots: &[SnapshotInfo],
+    ) -> Result<()> {
+        let since_ms = self.restore.as_ref().map(|restore| restore.time_ms);
+        let is_clone = match self.roles.use_of(&origin.bucket, since_ms).await {
+            BucketUse::Running => true,
+            BucketUse::Stopped if since_ms.is_none() => true,
+            _ => since_ms.is_some_and(|since_ms| newest.time_ms() > since_ms),
+        };
+        if is_clone {
+            return Err(self.other_cluster(origin));
+        }
+        self.set_predecessors(snapshots.iter().filter(|of| origin.includes(of)), snapshots);
+        let (lost, is_related) = self.compare_all().await?;
+        match is_related || self.restored_snapshot(snapshots).is_some() {
+            true => self.check(&lost),
+            false => Err(self.other_cluster(origin)),
+        }
+    }
+
+    fn restored_snapshot<'b>(&self, snapshots: &'b [SnapshotInfo]) -> Option<&'b SnapshotInfo> {
+        let id = self.restore.as_ref()?.snapshot.as_ref()?;
+        snapshots.iter().find(|snapshot| snapshot.id.to_string() == *id)
+    }
+
+    fn set_predecessors<'b>(
+        &mut self,
+        history: impl Iterator<Item = &'b SnapshotInfo>,
+        all: &'b [SnapshotInfo],
+    ) {
+        self.predecessors =
+            self.restored_snapshot(all).into_iter().chain(history).cloned().collect();
+    }
+
+    /// Returns the start of the history among the `snapshots`, whose newest ones have no origin.
+    /// These may be of any bucket, so each one is compared with this bucket.
+    async fn adopt(&self, snapshots: &[&SnapshotInfo]) -> Result<Option<String>> {
+        let recorded = snapshots.iter().position(|snapshot| snapshot.origin.is_some());
+        let mut adopted = &snapshots[..recorded.map_or(snapshots.len(), |at| at + 1)];
+        let tenants: BTreeSet<&TenantId> = adopted.iter().flat_map(|of| &of.tenants).collect();
+        for tenant in tenants {
+            let current = TenantCatalog::read(self.source, tenant, &Default::default()).await?;
+            for (at, &snapshot) in adopted.iter().enumerate() {
+                let saved = self.read_catalog(snapshot, tenant).await?.unwrap_or_default();
+                let is_own = saved.snapshot.is_none() || current.has_marker_of(snapshot);
+                if !is_own || !self.losses(&saved, &current, &HashSet::new()).await?.is_empty() {
+                    adopted = &adopted[..at];
+                    break;
+                }
+            }
+        }
+        Ok(adopted.last().map(|first| {
+            first.origin.as_ref().map_or_else(|| first.id.to_string(), |of| of.history.clone())
+        }))
+    }
+
+    /// Returns the tenants that the bucket must have.
+    pub(crate) fn tenants(&self) -> impl Iterator<Item = &TenantId> {
+        self.predecessors.iter().take(1).flat_map(|snapshot| &snapshot.tenants)
+    }
+
+    /// Returns the lost periods of all tenants, and whether the bucket has any block of the backup.
+    async fn compare_all(&self) -> Result<(Vec<Loss>, bool)> {
+        let (mut lost, mut is_related) = (Vec::new(), false);
+        for tenant in self.tenants() {
+            let saved = self.saved_catalog(tenant).await?;
+            let current = TenantCatalog::read(self.source, tenant, &saved.contents).await?;
+            lost.extend(self.losses(&saved, &current, &HashSet::new()).await?);
+            is_related = is_related || self.comparison(&saved, &current).is_related();
+        }
+        Ok((lost, is_related))
+    }
+
+    /// Returns the catalog whose samples a tenant must have. An earlier snapshot replaces a damaged one.
+    pub(crate) async fn saved_catalog(&self, tenant: &TenantId) -> Result<SavedCatalog<'_>> {
+        for snapshot in &self.predecessors {
+            if let Some(saved) = self.read_catalog(snapshot, tenant).await? {
+                return Ok(saved);
+            }
+        }
+        Ok(SavedCatalog::default())
+    }
+
+    /// Returns `None` if the catalog is damaged.
+    async fn read_catalog<'b>(
+        &self,
+        snapshot: &'b SnapshotInfo,
+        tenant: &TenantId,
+    ) -> Result<Option<SavedCatalog<'b>>> {
+        if !snapshot.tenants.contains(tenant) {
+            return Ok(Some(SavedCatalog::default()));
+        }
+        match self.backup.catalog(snapshot.id, tenant).await {
+            Err(error) if is_damage(error.kind) => Ok(None),
+            contents => Ok(Some(SavedCatalog { snapshot: Some(snapshot), contents: contents? })),
+        }
+    }
+
+    fn comparison<'b>(
+        &'b self,
+        saved: &'b SavedCatalog<'_>,
+        current: &'b TenantCatalog<'_>,
+    ) -> Comparison<'b> {
+        let change = if self.is_restored(current) {
+            CatalogChange::Restore
+        } else if saved.snapshot.is_some_and(|snapshot| current.has_marker_of(snapshot)) {
+            CatalogChange::Commits
+        } else {
+            CatalogChange::Replacement
+        };
+        let Self { backup, source, roles, .. } = *self;
+        let (tenant, saved, current) = (current.tenant, &saved.contents, &current.contents);
+        Comparison { backup, source, roles, tenant, saved, current, change }
+    }
+
+    /// Returns whether a catalog derives from a restore that no snapshot follows.
+    fn is_restored(&self, TenantCatalog { tenant, contents, .. }: &TenantCatalog<'_>) -> bool {
+        let version = |restore: &RestoreRecord| restore.versions.get(tenant.as_str()).copied();
+        self.restore.as_ref().is_some_and(|restore| version(restore) <= Some(contents.version))
+    }
+
+    /// Returns the periods of `saved` that `current` has lost, if its `damaged` blocks are omitted.
+    pub(crate) async fn losses(
+        &self,
+        saved: &SavedCatalog<'_>,
+        current: &TenantCatalog<'_>,
+        damaged: &HashSet<Ulid>,
+    ) -> Result<Vec<Loss>> {
+        let Some(snapshot) = saved.snapshot else { return Ok(Vec::new()) };
+        let (comparison, tenant) = (self.comparison(saved, current), current.tenant);
+        let reported = self.coverage.missing.iter().filter(|period| {
+            comparison.change == CatalogChange::Replacement
+                && period.tenant.as_ref() == Some(tenant)
+                && !snapshot.missing.contains(period)
+        });
+        let reported: TimeRanges = reported.map(|period| period.range).collect();
+        let lost = comparison.lost_periods(damaged, &reported).await?;
+        let is_restored = comparison.change == CatalogChange::Restore;
+        let loss = |period| Loss { period, snapshot: snapshot.id, is_restored };
+        Ok(periods(tenant, &lost).into_iter().map(loss).collect())
+    }
+
+    /// Fails unless an operator has accepted all `losses`, with a restore or with a flag.
+    pub(crate) fn check(&self, losses: &[Loss]) -> Result<()> {
+        let refused = losses.iter().find(|loss| !loss.is_restored && !self.accepts_losses);
+        let Some(Loss { period, snapshot, .. }) = refused else { return Ok(()) };
+        let tenant = period.tenant.as_ref().map_or("", TenantId::as_str);
+        let [start, end] = [period.range.start.saturating_add(1), period.range.end]
+            .map(|ms| CivilTime::from_unix(ms.div_euclid(1000)));
+        let text = format!(
+            "bucket {} has lost history that snapshot {snapshot} in {} has, including samples of tenant {tenant} from {start}Z to {end}Z; check the bucket's URL, or restore the bucket; {START_ANEW}; to accept the loss and keep these snapshots, run the backup once with --skip-damaged-blocks",
+            self.source.bucket().url(),
+            self.backup.url()
+        );
+        Err(Error::new(ErrorKind::Corrupt, text))
+    }
+
+    fn other_cluster(&self, origin: &Origin) -> Error {
+        let text = format!(
+            "{} has the snapshots of another cluster, whose bucket is {} and not {}; check the bucket's URL; {START_ANEW}",
+            self.backup.url(),
+            origin.bucket,
+            self.source.bucket().address()
+        );
+        Error::new(ErrorKind::Conflict, text)
+    }
+}
+
+/// A period of a snapshot that the bucket lacks.
+pub(crate) struct Loss {
+    pub(crate) period: MissingPeriod,
+    snapshot: Ulid,
+    /// Whether a restore has left the period out.
+    is_restored: bool,
+}
