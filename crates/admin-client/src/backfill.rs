@@ -114,10 +114,9 @@ impl Report {
         let mut lines = vec![self.counts()];
         let time = |ms: i64| format!("{}Z", CivilTime::from_unix(ms.div_euclid(1_000)));
         for Alert { labels, starts_ms, ends_ms } in self.alerts.iter().take(MAX_LISTED_ALERTS) {
-            let labels: Vec<_> = labels.iter().map(|(n, v)| format!("{n}={v:?}")).collect();
             let end = ends_ms.map_or_else(|| "the end".to_owned(), time);
-            let (labels, start) = (labels.join(", "), time(*starts_ms));
-            lines.push(format!("alert {{{labels}}} fired from {start} to {end}"));
+            let (labels, start) = (varve_model::promql::label_set(labels), time(*starts_ms));
+            lines.push(format!("alert {labels} fired from {start} to {end}"));
         }
         let unlisted = (self.alerts.len() + self.omitted_alerts).saturating_sub(MAX_LISTED_ALERTS);
         if unlisted > 0 {
