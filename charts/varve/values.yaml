@@ -249,7 +249,7 @@ backup:
   # Cron schedule, in the time zone of the Kubernetes control plane. The CronJob is suspended while
   # restore.enabled is true or replicas is 0.
   schedule: "0 */6 * * *"
-  # URL of the backup bucket, which is accessed with the same credentials and client options as
+  # URL of the backup bucket, which is accessed with the server and the credentials of
   # Varve's bucket. Can also be a directory in backup.extraVolumeMounts.
   destination: ""
   # Secret with a Thanos objstore.yml that describes the backup bucket and its own credentials, as an
@@ -264,6 +264,11 @@ backup:
   # Maximum time without a successful backup, in m, h or d. VarveBackupTooOld then fires. The alert
   # needs kube-state-metrics.
   maxAge: 13h
+  # Cron schedule of a second CronJob, which reads the whole newest snapshot and verifies its
+  # checksums. The next backup replaces the damaged files. An empty value disables the verification.
+  verifySchedule: "30 3 * * 0"
+  # Maximum time without a successful verification, in m, h or d. VarveBackupTooOld then fires.
+  verifyMaxAge: 8d
   # Secret that replaces bucket.existingSecret in the Job. The backup only reads Varve's bucket.
   bucketSecret: ""
   # A separate cloud identity for the Job. By default, the Job uses the service account of the

@@ -41,15 +41,16 @@ func TestBackupAndRestoreValuesBecomeFlags(t *testing.T) {
 	objects := installed(t, withBackup+tenantRestore+"backup: {schedule: '@daily', keepLast: 1000000, keepWithin: 30d}")
 	expect(t, "schedule", cronJob(objects, "backup").Schedule, "@daily")
 	expect(t, "concurrency", cronJob(objects, "backup").ConcurrencyPolicy, batch.ForbidConcurrent)
-	expect(t, "backup", commandLine(cronJobPod(objects, "backup")), "varve backup"+flags+"s3://backup --keep-last=1000000 --keep-within=30d")
+	expect(t, "backup", commandLine(cronJobPod(objects, "backup")), "varve backup"+flags+"s3://backup --ship --keep-last=1000000 --keep-within=30d")
+	expect(t, "verify", commandLine(cronJobPod(objects, "verify")), "varve backup verify"+flags+"s3://backup")
 	restore := cronJobPod(objects, "restore")
 	expect(t, "restore", commandLine(restore), "varve restore"+flags+"s3://backup --tenant a")
 	expect(t, "storage class", *mounted(t, restore.Spec, "/data").Ephemeral.VolumeClaimTemplate.Spec.StorageClassName, "fast")
 
 	objects = installed(t, withBackup+bucketRestore+"backup: {destination: '', objstoreSecret: {name: copy, key: a.yml}}")
-	for _, tool := range []string{"backup", "restore"} {
+	for tool, args := range map[string]string{"backup": " --ship", "restore": ""} {
 		pod := cronJobPod(objects, tool)
-		expect(t, tool, commandLine(pod), "varve "+tool+flags+"--backup-objstore-config-file=/etc/varve-"+tool+"/a.yml")
+		expect(t, tool, commandLine(pod), "varve "+tool+flags+"--backup-objstore-config-file=/etc/varve-"+tool+"/a.yml"+args)
 		expect(t, tool, mounted(t, pod.Spec, "/etc/varve-"+tool).Secret.SecretName, "copy")
 		expect(t, tool, mounted(t, pod.Spec, "/data").EmptyDir != nil, true)
 	}
@@ -58,11 +59,22 @@ func TestBackupAndRestoreValuesBecomeFlags(t *testing.T) {
 	expect(t, "own source", commandLine(cronJobPod(objects, "restore")), "varve restore"+flags+"gs://other")
 }
 
+func TestVerificationHasTheCredentialsOfTheBackup(t *testing.T) {
+	objects := installed(t, withBackup+"backup: {destination: '', objstoreSecret: {name: copy}, serviceAccount: {create: true}}")
+	verify := cronJobPod(objects, "verify").Spec
+	expect(t, "schedule", cronJob(objects, "verify").Schedule, "30 3 * * 0")
+	expect(t, "account", verify.ServiceAccountName, cronJobPod(objects, "backup").Spec.ServiceAccountName)
+	expect(t, "objstore file", mounted(t, verify, "/etc/varve-backup").Secret.SecretName, "copy")
+	expect(t, "disabled", installed(t, withBackup+"backup: {verifySchedule: ''}")["CronJob varve-verify"] == nil, true)
+}
+
 func TestBackupIsSuspendedWhileVarveIsStoppedOrRestored(t *testing.T) {
 	for values, expected := range map[string]bool{
 		"": false, "restore: null": false, "replicas: 0": true, bucketRestore: true, tenantRestore: true, dryRun: true,
 	} {
-		expect(t, values, *cronJob(installed(t, withBackup+values), "backup").Suspend, expected)
+		objects := installed(t, withBackup+values)
+		expect(t, values, *cronJob(objects, "backup").Suspend, expected)
+		expect(t, values, *cronJob(objects, "verify").Suspend, expected)
 	}
 }
 
@@ -96,12 +108,13 @@ func TestZeroReplicasStopPodsAndKeepServices(t *testing.T) {
 	}
 }
 
-func TestOnlyATenantRestoreReachesIngestersAndNoJobReceivesTraffic(t *testing.T) {
+func TestOnlyBackupsAndTenantRestoresReachIngestersAndNoJobReceivesTraffic(t *testing.T) {
 	for _, test := range []struct {
 		values, tool string
 		usesRPC      bool
 	}{
-		{"", "backup", false},
+		{"", "backup", true},
+		{"", "verify", false},
 		{dryRun, "restore", false},
 		{"restore: {enabled: true, args: [--tenant=a]}", "restore", true},
 	} {
@@ -129,7 +142,7 @@ func TestCronJobNamesAreShortAndDistinct(t *testing.T) {
 			}
 		}
 	}
-	expect(t, "valid names", len(names), 4)
+	expect(t, "valid names", len(names), 6)
 }
 
 func TestInvalidBackupsAndRestoresAreRejected(t *testing.T) {
@@ -186,6 +199,7 @@ func TestBackupAlertFiresWithoutARecentSuccess(t *testing.T) {
 	created := fields{"series": "kube_cronjob_created" + labels, "values": "0x3000"}
 	succeeded := fields{"series": "kube_cronjob_status_last_successful_time" + labels, "values": "_x600 36000x2400"}
 	unrelated := fields{"series": `kube_cronjob_created{namespace="other", cronjob="varve-backup"}`, "values": "0x3000"}
+	unverified := fields{"series": `kube_cronjob_created{namespace="monitoring", cronjob="varve-verify"}`, "values": "0x3000"}
 	// expectation returns a promtool test with the times at which the alert is silent and firing.
 	expectation := func(series []fields, silent, firing string) fields {
 		const query = `count(ALERTS{alertname="VarveBackupTooOld", alertstate="firing"})`
@@ -214,10 +228,11 @@ func TestBackupAlertFiresWithoutARecentSuccess(t *testing.T) {
 		}
 	}
 
-	rules := backupAlerts(t, withBackup+"backup: {maxAge: 1d}")
+	rules := backupAlerts(t, withBackup+"backup: {maxAge: 1d, verifyMaxAge: 30h}")
 	check(write("rules.yaml", fields{"groups": []fields{{"name": "varve", "rules": rules}}}),
 		expectation([]fields{created}, "24h", "24h30m"),
 		expectation([]fields{created, succeeded, unrelated}, "34h", "34h30m"),
+		expectation([]fields{created, succeeded, unverified}, "30h", "30h30m"),
 		expectation([]fields{unrelated}, "10m", "20m"))
 
 	// Installations without Kubernetes load this file too, so missing metrics must raise no alert.

@@ -39,14 +39,15 @@ func secrets(pod core.PodTemplateSpec) string {
 	return strings.Join(slices.Compact(names), " ")
 }
 
-func TestJobsGetNoLoginsAndOnlyImportsGetTheClusterCertificate(t *testing.T) {
+func TestJobsGetNoLoginsAndOnlyCallersOfIngestersGetTheClusterCertificate(t *testing.T) {
 	values := examples(t, "varve.yaml")["varve.yaml"] + "---\n" + examples(t, "varve-logins.yaml")["varve-logins.yaml"] + ruleSources + allJobs
 	objects := installed(t, values)
 	for _, test := range []struct {
 		pod      core.PodTemplateSpec
 		expected string
 	}{
-		{cronJobPod(objects, "backup"), "varve-bucket"},
+		{cronJobPod(objects, "backup"), "varve-bucket varve-tls"},
+		{cronJobPod(objects, "verify"), "varve-bucket"},
 		{cronJobPod(objects, "restore"), "varve-bucket"},
 		{cronJobPod(installed(t, values+tenantRestore), "restore"), "varve-bucket varve-tls"},
 		{importJob(t, objects).Spec.Template, "varve-bucket varve-tls"},

@@ -3,7 +3,7 @@
 import json
 import re
 
-from case import URL, ChartTestCase, apply_secret, get, kubectl, pod_uids, request
+from case import ChartTestCase, apply_secret, get, kubectl, pod_uids
 from cluster import cloud
 from cluster.host import LOGS, wait_until
 
@@ -31,10 +31,10 @@ class Backup(ChartTestCase):
         wait_until("the autoscaler has added a pod", lambda: len(pod_uids()) == 5)
         writer = self.start_writer()
         writer.stop()
-        request("POST", f"{URL}/api/v1/admin/ship").raise_for_status()
 
         log = self.run_job("varve-backup-now", "varve-backup")
         [snapshot] = re.findall(r"created snapshot (\w{26})", log)
+        self.assertIn("all blocks are intact", self.run_job("varve-verify-now", "varve-verify"))
         wait_until(
             "the CronJob has the time that VarveBackupTooOld reads",
             lambda: get("cronjob", "varve-backup")["status"].get("lastSuccessfulTime"),
@@ -69,7 +69,8 @@ class Backup(ChartTestCase):
 
     def install_backup(self, *examples, **values):
         # February 31 does not exist, so only the test starts backups.
-        self.install(*examples, workers=WORKERS, backup={"schedule": "0 0 31 2 *"}, **values)
+        backup = dict.fromkeys(["schedule", "verifySchedule"], "0 0 31 2 *")
+        self.install(*examples, workers=WORKERS, backup=backup, **values)
 
     def run_job(self, name, cron_job):
         """Runs a Job from the template of a CronJob, and returns its log."""

@@ -80,9 +80,9 @@ podFailurePolicy:
     # Evictions and lost machines do not count toward backoffLimit.
     - action: Ignore
       onPodConditions: [{type: DisruptionTarget, status: "True"}]
-    # A retry cannot fix an invalid command line.
+    # A retry cannot fix an invalid command line (2), and would repeat a complete snapshot (3).
     - action: FailJob
-      onExitCodes: {containerName: varve, operator: In, values: [2]}
+      onExitCodes: {containerName: varve, operator: In, values: [2, 3]}
 template:
   {{- toYaml $template | nindent 2 }}
 {{- end -}}
@@ -106,12 +106,13 @@ template:
 {{- end -}}
 
 {{/* A tool's CronJob, and its service account if the chart creates one. Arguments: the arguments of
-varve.toolPodTemplate, schedule (further fields of the CronJob's spec) and data. */}}
+varve.toolPodTemplate, schedule (further fields of the CronJob's spec), data, and optionally suffix,
+which names a second CronJob of the tool. */}}
 {{- define "varve.toolCronJob" -}}
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  name: {{ include "varve.cronJobName" . }}
+  name: {{ dict "root" .root "name" (.suffix | default .name) | include "varve.cronJobName" }}
   namespace: {{ quote .root.Release.Namespace }}
   labels:
     {{- include "varve.toolLabels" . | nindent 4 }}
@@ -125,7 +126,7 @@ spec:
     spec:
       {{- $template := include "varve.toolPodTemplate" . | fromYaml }}
       {{- dict "own" .own "template" $template "data" .data | include "varve.toolJobSpec" | nindent 6 }}
-{{- if (.own.serviceAccount).create }}
+{{- if and (.own.serviceAccount).create (not .suffix) }}
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -149,15 +150,33 @@ automountServiceAccountToken: false
 {{- end }}
 {{- end -}}
 
+{{/* The schedule of the backup's verification. Empty if it is disabled. */}}
+{{- define "varve.verifySchedule" -}}
+{{ dig "verifySchedule" "30 3 * * 0" .Values.backup }}
+{{- end -}}
+
+{{/* The selector of the metrics of a tool's CronJob. Arguments: root, name. */}}
+{{- define "varve.cronJobSelector" -}}
+{{ printf "{namespace=%q, cronjob=%q}" .root.Release.Namespace (include "varve.cronJobName" .) }}
+{{- end -}}
+
+{{/* The expression of VarveBackupTooOld for one CronJob. Arguments: root, name, expr, maxAge. */}}
+{{- define "varve.cronJobTooOld" -}}
+{{- $unit := regexFind "[mhd]$" .maxAge }}
+{{- $seconds := mul (trimSuffix $unit .maxAge | atoi) (get (dict "m" 60 "h" 3600 "d" 86400) $unit) }}
+{{- $expr := regexReplaceAllLiteral "\\{cronjob=[^}]*\\}" .expr (include "varve.cronJobSelector" .) | trim }}
+{{- regexReplaceAllLiteral "> [0-9 *]+$" $expr (printf "> %d" $seconds) }}
+{{- end -}}
+
 {{/* Adapts the alert VarveBackupTooOld to this release. Arguments: root, rule. */}}
 {{- define "varve.adaptBackupAlert" -}}
-{{- $name := dict "root" .root "name" "backup" | include "varve.cronJobName" }}
-{{- $selector := printf "{namespace=%q, cronjob=%q}" .root.Release.Namespace $name }}
-{{- $maxAge := .root.Values.backup.maxAge | default "13h" }}
-{{- $unit := regexFind "[mhd]$" $maxAge }}
-{{- $seconds := mul (trimSuffix $unit $maxAge | atoi) (get (dict "m" 60 "h" 3600 "d" 86400) $unit) }}
-{{- $expr := regexReplaceAllLiteral "\\{cronjob=[^}]*\\}" .rule.expr $selector | trim }}
-{{- $expr = regexReplaceAllLiteral "> [0-9 *]+$" $expr (printf "> %d" $seconds) }}
+{{- $values := .root.Values.backup }}
+{{- $backup := dict "root" .root "name" "backup" "expr" .rule.expr "maxAge" ($values.maxAge | default "13h") }}
 {{- /* The CronJob exists, so missing metrics mean that a failing backup would go unnoticed. */}}
-{{- $_ := set .rule "expr" (printf "%s\nor absent(kube_cronjob_created%s)" $expr $selector) }}
+{{- $terms := list (include "varve.cronJobTooOld" $backup) (printf "absent(kube_cronjob_created%s)" (include "varve.cronJobSelector" $backup)) }}
+{{- if include "varve.verifySchedule" .root }}
+{{- $verify := dict "root" .root "name" "verify" "expr" .rule.expr "maxAge" ($values.verifyMaxAge | default "8d") }}
+{{- $terms = append $terms (include "varve.cronJobTooOld" $verify) }}
+{{- end }}
+{{- $_ := set .rule "expr" (join "\nor " $terms) }}
 {{- end -}}

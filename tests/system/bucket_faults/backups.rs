@@ -117,8 +117,6 @@ fn guide_backs_up_and_restores_between_s3_buckets() {
     write(&varve, "secret", days_ago(9));
     write_shop(&varve, days_ago(9));
     upload_rules(&varve);
-    let ship = documented("admin/ship").trim().replace("curl -X POST http://127.0.0.1:9009", "");
-    assert_eq!(client.post_form(&varve.url(&ship), &[]).status, 200);
 
     let created = run([""; 2], "--keep-within").expect("back up");
     let snapshot = snapshot_id(&created);
@@ -169,6 +167,7 @@ fn guide_backs_up_and_restores_between_s3_buckets() {
         assert_count(&second, metric, count);
     }
     assert!(has_rules(&second));
+    assert_contains(&run([""; 2], "--keep-within").expect_err("it is a clone"), "another cluster");
     varve.terminate();
 
     assert_contains(&run([""; 2], "backup prune").expect("prune"), "kept 1 snapshots");
@@ -200,6 +199,8 @@ fn surviving_ingester_ships_again_into_a_restored_bucket() {
     varve.start();
     ship_and_release(&varve);
     assert_eq!(count_and_warnings(&varve, "m").0, 30);
+    let resumed = shell(dir, "varve backup backup --keep-last 1 --config-file varve.yaml");
+    assert_contains(&resumed.expect("back up the restored bucket"), "kept 1 snapshots");
 }
 
 #[test]
@@ -358,5 +359,56 @@ fn damage_on_one_side_does_not_destroy_the_intact_side() {
     varve.terminate();
 
     delete_dir(&path.join("other"));
-    assert_contains(&shell(dir, backup).expect_err("a tenant is lost"), "lacks tenant other");
+    assert_contains(&shell(dir, backup).expect_err("a tenant is lost"), "samples of tenant other");
+}
+
+/// Removes the fields that release 0.3.0 does not write from the summaries of a backup.
+fn downgrade_summaries(backup: &Path) {
+    for entry in fs::read_dir(backup.join("__backup/snapshots")).expect("list the snapshots") {
+        let path = entry.expect("list the snapshots").path();
+        let json = zstd::decode_all(fs::File::open(&path).expect("open a summary"));
+        let mut summary: serde_json::Map<_, _> =
+            serde_json::from_slice(&json.expect("decompress")).expect("parse the summary");
+        summary.retain(|name, _| !["origin", "last_sample_ms"].contains(&name.as_str()));
+        let json = serde_json::to_vec(&summary).expect("encode the summary");
+        fs::write(path, zstd::encode_all(&json[..], 0).expect("compress")).expect("write");
+    }
+}
+
+#[test]
+fn schedule_survives_an_upgrade_and_damage_but_not_an_emptied_bucket() {
+    let temp = temp_dir();
+    let (dir, (bucket, path)) = (temp.path(), local_bucket(temp.path()));
+    let mut varve = Varve::new(BINARY, "varve", dir).config(&bucket).started();
+    let run = |args: &str| shell(dir, &format!("varve backup {args} --config-file varve.yaml"));
+    let scheduled = "backup --ship --keep-last 1";
+    write(&varve, "m", days_ago(9));
+    run("backup --ship").expect("back up");
+    downgrade_summaries(&dir.join("backup"));
+    assert_contains(&run(scheduled).expect("back up after the upgrade"), "kept 1 snapshots");
+
+    // The store does not report this damage as a change.
+    let copies = dir.join("backup/__backup/tenants");
+    let file = files(&copies).into_iter().find(|file| file.ends_with("samples.parquet"));
+    let file = file.expect("find a copy");
+    let metadata = fs::metadata(&file).expect("inspect the copy");
+    fs::write(&file, vec![0; metadata.len() as usize]).expect("damage the copy");
+    let modified = metadata.modified().expect("read the modification time");
+    fs::File::open(&file).and_then(|file| file.set_modified(modified)).expect("date the copy back");
+    assert_contains(&run("verify backup").expect_err("the copy is damaged"), "1 of 1 blocks");
+    varve.terminate();
+    let unshipped = run(scheduled).expect_err("no ingester runs");
+    assert_contains(&unshipped, "created snapshot");
+    assert_contains(&unshipped, "failed to ship");
+    run("verify backup").expect("verify the new copy");
+
+    delete_dir(&path);
+    delete_dir(&varve.data_dir());
+    varve.start();
+    write(&varve, "m", days_ago(1));
+    assert_contains(&run(scheduled).expect_err("the history is lost"), "to start anew");
+    run("backup --skip-damaged-blocks").expect("accept the loss");
+    assert_contains(&run(scheduled).expect("continue the schedule"), "kept 2 snapshots");
+    let pruned = run("prune backup --keep-last 1 --all-histories");
+    assert_contains(&pruned.expect("prune"), "kept 1 snapshots");
 }
