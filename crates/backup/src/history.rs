@@ -155,7 +155,18 @@ impl<'a> Succession<'a> {
                 }
                 succession.continue_history(Some(own), &snapshots).await?;
             }
-            (_, Some((newest, other))) => succession.take_over(newest, other, &snapshots).await?,
+            (_, Some((newest, other))) => {
+                // A restored clone may have preceded the first snapshot that has this bucket's origin.
+                let mut unclaimed = snapshots.clone();
+                unclaimed.retain(|of| of.origin.is_none() && !other.includes(of));
+                let is_original = succession.restore.is_none()
+                    && other.restored_ms.is_some()
+                    && succession.adopt(&Vec::from_iter(unclaimed.first())).await?.is_some();
+                match is_original {
+                    true => succession.continue_history(None, &unclaimed).await?,
+                    false => succession.take_over(newest, other, &snapshots).await?,
+                }
+            }
             (own, None) => succession.continue_history(own, &snapshots).await?,
         }
         Ok(succession)

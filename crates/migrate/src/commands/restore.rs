@@ -117,7 +117,7 @@ fn print_plan(restore: &Restore, print: PrintFn) -> Result<bool, CommandError> {
 /// Imports the data of `selection` that a running cluster lacks. On return, queries include the data.
 ///
 /// # Errors
-/// Fails if there is nothing to restore. Also fails, after restoring everything else, if retention
+/// Fails if there is nothing to restore, or if unreachable ingesters have samples of the period. Also fails, after restoring everything else, if retention
 /// would remove some of the data again.
 pub async fn restore_tenant(
     point: RestorePoint,
@@ -129,9 +129,7 @@ pub async fn restore_tenant(
     let RestoreOptions { undo, dry_run, .. } = options;
     let (name, tenant, range) = (point.name.clone(), selection.tenant.clone(), selection.range);
     print_end(&point, print)?;
-    for failure in destination.ingesters.iter().flat_map(|ingesters| &ingesters.failures) {
-        print(&format!("warning: {failure}; restored samples may replace its unshipped samples"))?;
-    }
+    check_ingesters(&point, &selection, &destination).await?;
     // Running queriers can use their cached catalog for this long.
     let staleness = destination.catalog.config().max_staleness.0;
     let restore = TenantRestore::new(point, selection, undo, destination, dry_run).await?;
@@ -201,6 +199,28 @@ pub async fn restore_tenant(
         (true, true) => Err(format!("{name} has no selected samples that tenant {tenant} lacks; check --snapshot, --match, --start and --end").into()),
         (true, false) => Err(format!("nothing to restore from {name}; to restore deleted samples, name their deletion with --undo-deletion or --undo-purge").into()),
     }
+}
+
+/// Fails if restored samples may replace unshipped samples, which the restore cannot read.
+async fn check_ingesters(
+    point: &RestorePoint,
+    Selection { tenant, range, .. }: &Selection,
+    Destination { ingesters, catalog, .. }: &Destination,
+) -> Result<(), CommandError> {
+    let Some(ingesters) = ingesters else { return Ok(()) };
+    let Some(failure) = ingesters.failures.first() else { return Ok(()) };
+    let last_ms = point.catalogs.get(tenant).and_then(CatalogContents::last_sample_ms);
+    let shipped_ms = ingesters.shipped_until(catalog.now_ms()).await;
+    if last_ms.min(Some(range.end)) <= shipped_ms
+        || ingesters.leaders(catalog, tenant).await.is_ok()
+    {
+        return Ok(());
+    }
+    let end = shipped_ms.map(|ms| format!(", or pass --end {}", utc(ms))).unwrap_or_default();
+    Err(format!(
+        "{failure}; restored samples could replace unshipped samples, so run the restore where it can reach the running ingesters{end}"
+    )
+    .into())
 }
 
 fn describe_deletion(tenant: &TenantId, listed: &ListedDeletion) -> String {

@@ -67,11 +67,6 @@ impl Ingesters {
         })
     }
 
-    /// Returns whether any ingester has responded.
-    pub fn is_any_reachable(&self) -> bool {
-        !self.reachable.is_empty()
-    }
-
     /// Passes the series of the metrics `names` in `range` to `visit`, from all reachable replicas.
     pub(crate) async fn read(
         &self,
