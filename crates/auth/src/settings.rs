@@ -44,14 +44,14 @@ pub(crate) struct UserKey {
 }
 
 /// The part of an invalid users file that shows who is still listed.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct ListedUsers {
     users: Vec<UserKey>,
     jwt: Option<IgnoredAny>,
 }
 
 /// The part of an invalid web configuration file that shows who is still listed.
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct ListedPasswords {
     basic_auth_users: BTreeMap<String, String>,
 }
