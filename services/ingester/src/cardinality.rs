@@ -15,7 +15,7 @@ impl Ingester {
     ) -> Result<v1::CardinalityResponse> {
         let scope = Arc::new(self.read_scope(request.scope.as_ref())?);
         let limit = at_most(request.limit);
-        self.paced(&scope, "cardinality request", move |scope, interrupt| {
+        self.interruptible(&scope, "cardinality request", move |scope, interrupt| {
             let partitions = scope.partitions.iter();
             let partitions = partitions.map(|p| p.cardinality(&scope.tenant, limit, interrupt));
             let partitions = partitions.collect::<Result<_, _>>()?;

@@ -85,7 +85,7 @@ impl Ingester {
         // An estimate takes a snapshot of the head like a select, so it counts toward the select
         // concurrency limit.
         let mut permit = self.permit(&scope, "estimate request").await?;
-        self.paced(&scope, "estimate request", move |scope, interrupt| {
+        self.interruptible(&scope, "estimate request", move |scope, interrupt| {
             let (mut released_at, mut sum, mut times) = (0, Estimate::default(), TimeRanges::EMPTY);
             let selections =
                 scope.select(&matchers, &Default::default(), &mut permit, interrupt)?.into_iter();
@@ -117,9 +117,10 @@ impl Ingester {
         varve_runtime::spawn(async move {
             loop {
                 // No thread or lock is held while waiting for a slow reader.
-                let next = ingester.paced(&scope, "series request", move |scope, interrupt| {
-                    Ok((remaining.next_group(scope, interrupt)?, remaining))
-                });
+                let next =
+                    ingester.interruptible(&scope, "series request", move |scope, interrupt| {
+                        Ok((remaining.next_group(scope, interrupt)?, remaining))
+                    });
                 let next = tokio::select! {
                     biased;
                     () = send.closed() => return,
@@ -144,7 +145,7 @@ impl Ingester {
         let matchers =
             varve_store_rpc::matchers::compile(request.scope.as_ref(), &request.matchers).await?;
         let mut page = lists::page(&request.after, request.limit);
-        self.paced(&scope, "label names request", move |scope, interrupt| {
+        self.interruptible(&scope, "label names request", move |scope, interrupt| {
             let (Scope { tenant, range, partitions, .. }, mut released_at) = (scope, 0);
             for partition in partitions {
                 let found = partition.label_names(tenant, &matchers, *range, &mut page, interrupt);
@@ -163,7 +164,7 @@ impl Ingester {
         let matchers =
             varve_store_rpc::matchers::compile(request.scope.as_ref(), &request.matchers).await?;
         let mut page = lists::page(&request.after, request.limit);
-        self.paced(&scope, "label values request", move |scope, interrupt| {
+        self.interruptible(&scope, "label values request", move |scope, interrupt| {
             let (Scope { tenant, range, partitions, .. }, mut released_at) = (scope, 0);
             for partition in partitions {
                 let found = partition.label_values(
@@ -190,7 +191,7 @@ impl Ingester {
         let memory = self.read_memory.tenant(scope.tenant.as_str());
         let memory =
             memory.child("request", MemoryUse::HeadReads.setting(), memory.limit()).lease();
-        self.paced(&scope, "exemplars request", move |scope, interrupt| {
+        self.interruptible(&scope, "exemplars request", move |scope, interrupt| {
             let mut released_at = 0;
             let mut series: BTreeMap<Labels, Vec<v1::Exemplar>> = BTreeMap::new();
             for partition in &scope.partitions {
@@ -225,7 +226,7 @@ impl Ingester {
     ) -> Result<v1::MetadataResponse> {
         let scope = Arc::new(self.read_scope(request.scope.as_ref())?);
         let limit = at_most(request.limit);
-        self.paced(&scope, "metadata request", move |scope, _| {
+        self.interruptible(&scope, "metadata request", move |scope, _| {
             let metric = (!request.metric.is_empty()).then_some(request.metric.as_str());
             let (mut released_at, mut families) = (0, BTreeSet::new());
             for partition in &scope.partitions {

@@ -131,7 +131,7 @@ impl Ingester {
     ///
     /// # Errors
     /// Fails like [`blocking`].
-    pub(crate) async fn paced<T: Send + 'static>(
+    pub(crate) async fn interruptible<T: Send + 'static>(
         &self,
         scope: &Arc<Scope>,
         operation: &'static str,
@@ -148,6 +148,16 @@ impl Ingester {
         })
         .await
     }
+}
+
+/// Like [`blocking`], but in a turn of the tenant whose share is `cpu`.
+pub(crate) async fn paced<T: Send + 'static>(
+    cpu: CpuShare,
+    operation: &'static str,
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    cpu.turn().await;
+    blocking(operation, move || cpu.run(work)).await
 }
 
 /// Returns a stream with the items of `stream` that triggers `interrupt` when it is dropped.
