@@ -24,7 +24,7 @@ pub enum ImportSource {
 /// the skipped blocks and a summary. On return, queries include the imported samples.
 ///
 /// # Errors
-/// Fails if the source cannot be read or the plan is refused, before it changes the bucket. Also fails, after importing
+/// Fails without changing the bucket if the plan is refused. Also fails, after importing
 /// everything else, if a planned block could not be imported. Running the import again resumes it.
 pub fn import(
     context: Context,

@@ -55,7 +55,7 @@ impl Import {
                 })
             });
             let reason = reason.await??.filter(|_| ended.borrow_mut().insert(search));
-            Result::Ok(reason.map(|reason| (kind, reason)))
+            Result::<_>::Ok(reason.map(|reason| (kind, reason)))
         });
         let mut results = results.buffered(self.options.jobs.max(1));
         while let Some(result) = results.try_next().await? {

@@ -205,7 +205,7 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
         async move {
             let limits = overrides.tenant(&tenant);
             let published = published_retention(bucket, &tenant).await?.filter(|_| uses_published);
-            Ok(TenantLimits {
+            Ok::<_, Error>(TenantLimits {
                 ha_replica_labels: limits.ha_replica_labels.clone(),
                 write_relabel_configs: limits.write_relabel_configs.clone(),
                 retentions: published.into_iter().chain([retention(limits)]).map(periods).collect(),
