@@ -296,6 +296,9 @@ fn reads_of_a_quarantined_block_fail_until_the_loss_is_acknowledged() {
     for (day, is_partial) in [(0, false), (1, true), (2, false)] {
         assert_eq!(errors(&varve, day, is_partial).concat(), "", "day {day}");
     }
+    // The block's last sample is at 06:00, and a range excludes its start.
+    let after = [("query", "load[1h]"), ("time", "2023-11-15T07:00:00Z")];
+    assert_eq!(get(&varve.url("/api/v1/query"), &after).status, 200);
     assert!(varve.metric("varve_catalog_unacknowledged_blocks") > 0.0);
 
     varve.cluster(&["acknowledge-loss", "--tenant=typo"]).expect_err("the tenant has no loss");

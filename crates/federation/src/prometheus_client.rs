@@ -13,6 +13,7 @@ use futures::future::try_join;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
+use varve_model::promql::selector;
 use varve_model::rollup::RollupNeeds;
 use varve_model::{Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, Omissions, TimeRange};
 use varve_promql::engine::Query;
@@ -24,7 +25,7 @@ use crate::client::{
 use crate::external_labels::ExternalLabels;
 use crate::http::HttpClient;
 use crate::lists::{ListQuery, ListResult};
-use crate::selector::{narrow, non_empty, selector};
+use crate::selector::{narrow, non_empty};
 use crate::standard::{Assumptions, Dialect, QueryCall, RemoteEngine, RemoteOutput};
 use crate::{ClusterConfig, ConfigError, Origin};
 
@@ -138,7 +139,7 @@ impl ClusterClient for PrometheusClient {
         if !self.has_remote_read.load(Ordering::Relaxed) {
             return Ok(Omissions::default());
         }
-        let text = format!("absent({})", selector(&external.widen(matchers)));
+        let text = format!("absent({})", selector(external.widen(matchers)));
         let first = range.start.saturating_add(1).min(range.end);
         let query = Query::range(text, first, range.end, range.end.saturating_sub(first));
         let (query, budget) = (&Query { lookback_ms: Some(1), ..query }, &unlimited_budget());

@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 
 use varve_block::{BlockEntry, FILTER_FILE, FilterMatch, FilterQuery};
-use varve_model::Matcher;
+use varve_model::{Matcher, TimeRange};
 
 /// The data that a request reads from blocks.
 #[derive(Clone, Copy)]
@@ -22,6 +22,17 @@ pub(crate) enum Purpose<'a> {
     Exemplars(&'a [Vec<Matcher>]),
     /// Metric metadata.
     Metadata,
+}
+
+impl Purpose<'_> {
+    /// Returns the part of a request's `range` whose data the result needs. A read of samples starts
+    /// [one millisecond earlier](crate::select::with_start).
+    pub(crate) fn needed(self, range: TimeRange) -> TimeRange {
+        match self {
+            Self::Samples => TimeRange::new(range.start.saturating_add(1), range.end),
+            _ => range,
+        }
+    }
 }
 
 /// The block selection of one request in one catalog version.

@@ -90,10 +90,10 @@ impl Session {
         // pin the version before querying any head.
         let mut snapshot = self.pin().await?;
         varve_runtime::failpoint!("query.between-pin-and-heads");
-        let planned = self.plan_blocks(&snapshot, range, matchers, allowed).await;
+        let planned = self.plan_blocks(&snapshot, range, request, allowed).await;
         let planned = planned.map(|plan| plan.for_request(purpose, matchers));
         // Set the coverage now, because a streamed response may start before the read ends.
-        self.note_losses(range);
+        self.note_losses(purpose.needed(range));
         let skipped_version = match purpose {
             // Counts cannot be deduplicated, so the heads must skip all samples that are in blocks.
             Purpose::Usage => snapshot.version(),

@@ -11,6 +11,7 @@ use varve_model::{Error, ErrorKind, TimeRange};
 use varve_wire::v1;
 
 use crate::Session;
+use crate::block_request::Purpose;
 use crate::fan_out::{SourceCall, SourceResponse};
 use crate::peer::Target;
 
@@ -33,7 +34,7 @@ impl Session {
             let leaders = self.leaders().await?;
             self.check_epoch()?;
             // The leaders may have been found with a newer topology than the session started with.
-            self.note_losses(range);
+            self.note_losses(Purpose::Samples.needed(range));
             let calls = leaders.iter().map(|(address, replicas)| async move {
                 let ingester = Target { address, blocks: Vec::new() };
                 let scope =

@@ -77,7 +77,8 @@ impl Session {
         // The response starts with the first series, so its coverage must already include the
         // quarantined blocks of the later selectors.
         for selector in selectors.iter().skip(1).filter(|_| !self.is_heads_only) {
-            self.plan_blocks(&*self.pin().await?, range, selector, &Rollups::default()).await?;
+            let request = (Purpose::Labels(None), &selector[..]);
+            self.plan_blocks(&*self.pin().await?, range, request, &Rollups::default()).await?;
         }
         let reads = selectors_or_all(selectors).into_iter().map(|one| (one, range)).collect();
         self.distinct_series(reads, limit, to).await

@@ -79,7 +79,11 @@ impl Session {
             let Account { budget, known, .. } = account;
             let extent = if columns.is_some() { Extent::Windows } else { Extent::Range };
             let (result, _) = SelectResult::new(all, known, (range, extent), &budget).await?;
-            if let Some(period) = result.rolled_up_period().filter(|_| columns.is_none()) {
+            let result = Arc::new(result);
+            let options = ReadOptions { range, newest_only: false, budget: Arc::clone(&budget) };
+            if columns.is_none()
+                && let Some(period) = result.rolled_up_period(&options).await?
+            {
                 let (from, to) = (utc(period.start), utc(period.end));
                 let text = format!(
                     "the period from {from} to {to} has only rollups, so the response lacks most of \
@@ -98,11 +102,7 @@ impl Session {
                 });
                 order = sorted(order, Ord::cmp, yield_point).await?;
             }
-            let shared = Arc::new((
-                Arc::new(result),
-                ReadOptions { range, newest_only: false, budget },
-                reserved,
-            ));
+            let shared = Arc::new((Arc::clone(&result), options, reserved));
             let batches = order.into_iter().map(move |(labels, rank)| {
                 let shared = Arc::clone(&shared);
                 SeriesBatch::lazy(move || {
@@ -205,7 +205,8 @@ impl Session {
             return Ok(0.0);
         }
         let snapshot = self.pin().await?;
-        let plan = self.plan_blocks(&snapshot, *range, matchers, rollups).await?;
+        let plan =
+            self.plan_blocks(&snapshot, *range, (Purpose::Samples, matchers), rollups).await?;
         if plan.resolutions.tails.is_empty() {
             return Ok(0.0);
         }

@@ -166,7 +166,7 @@ impl Session {
         allowed: &Rollups,
         call: &SourceCall<T>,
     ) -> Result<FanOutResult<SourceResponse<T>>, Error> {
-        let planned = self.plan_blocks(snapshot, range, matchers, allowed).await?;
+        let planned = self.plan_blocks(snapshot, range, (purpose, matchers), allowed).await?;
         self.query_planned(planned.for_request(purpose, matchers), call).await
     }
 
@@ -175,7 +175,7 @@ impl Session {
         &'a self,
         snapshot: &'a Snapshot,
         range: TimeRange,
-        matchers: &'a [Matcher],
+        (purpose, matchers): (Purpose<'a>, &'a [Matcher]),
         allowed: &'a Rollups,
     ) -> BoxFuture<'a, Result<BlockPlan, Error>> {
         Box::pin(async move {
@@ -195,7 +195,7 @@ impl Session {
             // substitute for a quarantined rollup, and rollups can substitute for a quarantined raw
             // block.
             quarantined.retain(|b| {
-                b.may_match(matchers, &range)
+                b.may_match(matchers, &purpose.needed(range))
                     && FilterQuery::new(matchers).check(b.filter.as_ref()) != FilterMatch::No
             });
             let (missing, unneeded): (Vec<_>, _) =

@@ -113,10 +113,29 @@ impl SelectResult {
         self.rollups.is_none()
     }
 
-    /// Returns the part of the selected range in which rollups have samples, if any. Their kept samples
-    /// must have been read.
-    pub(crate) fn rolled_up_period(&self) -> Option<TimeRange> {
-        self.rollups.as_ref()?.period()
+    /// Returns a period of the selected range in which a series has only rollups, if there is one. The
+    /// kept samples of the rollups must have been read.
+    pub(crate) async fn rolled_up_period(
+        self: &Arc<Self>,
+        options: &ReadOptions,
+    ) -> Result<Option<TimeRange>, Error> {
+        let Some(rollups) = &self.rollups else { return Ok(None) };
+        if let Some(period) = rollups.derived_period() {
+            return Ok(Some(period));
+        }
+        // Raw samples can hide all imported windows, which only the decoded series reveals.
+        for rank in 0..self.costs.len() {
+            if rollups.raw_range(rank).is_none() {
+                continue;
+            }
+            yield_point().await?;
+            let batch = self.batch(rank..rank + 1, options)?.decode()?;
+            let windows = batch.windows.iter().flat_map(|windows| windows.ranges.iter().copied());
+            if let Some(period) = windows.reduce(TimeRange::hull) {
+                return Ok(Some(period));
+            }
+        }
+        Ok(None)
     }
 
     /// Returns the number of series.

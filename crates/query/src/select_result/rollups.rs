@@ -81,17 +81,16 @@ impl RollupSeries {
         self.of(rank).any(|one| one.imported_at.is_some()).then_some(self.raw_range)
     }
 
-    /// See [`SelectResult::rolled_up_period`](super::SelectResult::rolled_up_period).
-    pub(super) fn period(&self) -> Option<TimeRange> {
-        let selected = TimeRanges::from(self.selected.0);
-        let derived = self.times.iter().fold(TimeRanges::EMPTY, |all, used| all.union(&used.times));
+    /// Returns the part of the selected range in which rollups that Varve has built have samples.
+    pub(super) fn derived_period(&self) -> Option<TimeRange> {
+        let used = self.times.iter().fold(TimeRanges::EMPTY, |all, used| all.union(&used.times));
         let period = |one: &EncodedRollup| {
-            let used = if one.imported_at.is_some() { &selected } else { &derived };
             let spans = one.chunks.iter().map(|c| TimeRange::between(c.min_time, c.max_time));
             let times = used.intersection(&spans.collect());
             times.as_slice().iter().copied().reduce(TimeRange::hull)
         };
-        self.parts.iter().flatten().filter_map(period).reduce(TimeRange::hull)
+        let derived = self.parts.iter().flatten().filter(|one| one.imported_at.is_none());
+        derived.filter_map(period).reduce(TimeRange::hull)
     }
 
     fn of(&self, rank: usize) -> impl Iterator<Item = &EncodedRollup> {

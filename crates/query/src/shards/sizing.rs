@@ -17,6 +17,7 @@ use varve_promql::source::{Estimate, Rollups, SelectRequest, Selection, ShardPla
 use super::config::MAX_SHARDS;
 use super::{ShardService, ShardedQuery};
 use crate::Session;
+use crate::block_request::Purpose;
 use crate::select::with_start;
 use crate::series_cache::SeriesKey;
 use crate::source::SERIES_BYTES;
@@ -81,7 +82,8 @@ impl ShardedQuery {
         let (mut block_ranges, mut rolled_up) = (HashSet::new(), TimeRanges::from(TimeRange::ALL));
         for request in requests {
             let Selection { matchers, range, rollups, .. } = &request.selection;
-            let blocks = session.plan_blocks(&snapshot, with_start(*range), matchers, rollups);
+            let read = (Purpose::Samples, &matchers[..]);
+            let blocks = session.plan_blocks(&snapshot, with_start(*range), read, rollups);
             let blocks = blocks.await?;
             self.stored_until.fetch_max(blocks.max_time().unwrap_or(i64::MIN), Ordering::Relaxed);
             block_ranges.extend(blocks.parts());
