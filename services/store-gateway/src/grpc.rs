@@ -24,7 +24,7 @@ impl InProcessSource for Gateway {
 impl Store for Gateway {
     type SelectStream = BoxStream<'static, Result<v1::SelectFrame, Status>>;
     type SeriesStream = ReceiverStream<Result<v1::SeriesFrame, Status>>;
-    type UsageStream = ReceiverStream<Result<v1::UsageFrame, Status>>;
+    type UsageStream = BoxStream<'static, Result<v1::UsageFrame, Status>>;
 
     async fn select(
         &self,
@@ -48,7 +48,7 @@ impl Store for Gateway {
     ) -> Result<Response<Self::UsageStream>, Status> {
         let result = self.run_usage(request.into_inner()).await;
         self.metrics.request("usage", &result);
-        result.map(|frames| Response::new(ReceiverStream::new(frames)))
+        result.map(|frames| Response::new(Box::pin(ReceiverStream::new(frames)) as _))
     }
 
     async fn series(

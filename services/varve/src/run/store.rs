@@ -45,7 +45,7 @@ impl InProcessSource for Stores {
 impl Store for Stores {
     type SelectStream = BoxStream<'static, Result<v1::SelectFrame, Status>>;
     type SeriesStream = ReceiverStream<Result<v1::SeriesFrame, Status>>;
-    type UsageStream = ReceiverStream<Result<v1::UsageFrame, Status>>;
+    type UsageStream = BoxStream<'static, Result<v1::UsageFrame, Status>>;
 
     async fn select(
         &self,
