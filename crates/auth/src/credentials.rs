@@ -123,7 +123,9 @@ fn read_file(
     let (text, file) =
         (String::from_utf8_lossy(&bytes), format!("{key} {} of user {user:?}", path.display()));
     let (mut valid, mut first_invalid) = (Vec::new(), None);
-    for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+    for (number, line) in (1..).zip(text.lines()) {
+        // Concatenated files have a byte order mark in a later line.
+        let line = line.trim_start_matches('\u{feff}');
         let words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
         match Vec::from_iter(words)[..] {
             [] => {}

@@ -79,7 +79,7 @@ async fn token_works_or_its_line_is_reported_and_nothing_else_is_a_token() {
     ];
     for (other, is_valid) in other_lines {
         for (start, end) in [("", "\n"), ("\u{feff}", "\r\n")] {
-            for token in [OLD.to_owned(), format!("\t{OLD} "), format!("{OLD} # {NEW}")] {
+            for token in [OLD.to_owned(), format!("\t{OLD} "), format!("\u{feff}{OLD} # {NEW}")] {
                 for lines in [[other, &token], [&token, other]] {
                     site.write("ann", format!("{start}{}{end}", lines.join(end)));
                     let users = site.start();
@@ -155,6 +155,21 @@ async fn no_mistake_elsewhere_keeps_a_removed_token_valid() {
         site.write("users", site.users([site.user("ann")]));
         assert_eq!((accepted(&users).await, users.mistakes()), ([true, false, false], vec![]));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn removals_apply_despite_a_mistake_in_the_same_file() {
+    let site = Site::new();
+    let users = site.start();
+    let mut ann = site.user("ann");
+    ann["allow"] = json!([]);
+    site.write("users", site.users([ann, site.user("bob"), json!("typo")]));
+    assert_eq!(accepted(&users).await, [true, false, true]);
+    let header = (AUTHORIZATION, format!("Bearer {OLD}").parse().unwrap());
+    let ann = users.identify(&HeaderMap::from_iter([header])).await.unwrap();
+    assert!(!ann.has_right(crate::Right::Write));
+    site.write("users", format!("users: [\n# {}\n{}", site.user("ann"), site.user("bob")));
+    assert_eq!(accepted(&users).await, [false, false, true]);
 }
 
 #[tokio::test(start_paused = true)]

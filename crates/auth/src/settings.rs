@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::Value;
 use varve_runtime::Files;
 use varve_runtime::config::{parse, parse_settings};
 
@@ -46,7 +47,7 @@ pub(crate) struct UserKey {
 /// The part of an invalid users file that shows who is still listed.
 #[derive(Default, Deserialize)]
 struct ListedUsers {
-    users: Vec<UserKey>,
+    users: Vec<Value>,
     jwt: Option<IgnoredAny>,
 }
 
@@ -101,7 +102,11 @@ impl Settings {
     fn read_passwords(&mut self, files: &mut Files, path: &Path) -> Result<(), String> {
         let text = files.read_text(path)?;
         let config = WebConfig::parse(&text, path).inspect_err(|_| {
-            let Ok(ListedPasswords { basic_auth_users }) = parse(&text) else { return };
+            let Ok(ListedPasswords { basic_auth_users }) = parse(&text) else {
+                let all = Vec::from_iter(std::mem::take(&mut self.hashes));
+                self.hashes = mentioned(&text, all, |(user, _)| user.clone()).into_iter().collect();
+                return;
+            };
             let last_valid = |(user, hash): (String, String)| {
                 let hash = if is_bcrypt(&hash) { hash } else { self.hashes.get(&user)?.clone() };
                 Some((user, hash))
@@ -112,7 +117,7 @@ impl Settings {
         Ok(())
     }
 
-    /// Parses the users file. If it is invalid, the entries that it still lists keep their permissions.
+    /// Parses the users file. If it is invalid, only its valid entries and removals apply.
     fn read_users_file(&mut self, files: &mut Files, path: &Path) -> Result<Config, String> {
         let text = files.read_text(path)?;
         // A file is briefly empty while it is rewritten.
@@ -121,8 +126,14 @@ impl Settings {
         }
         parse_settings(&text, &[]).map(|settings| settings.value).map_err(|error| {
             if let Ok(ListedUsers { users, jwt }) = parse(&text) {
-                self.users = users.into_iter().map(|key| self.unchanged_user(key)).collect();
+                let user = |entry: &Value| match UserConfig::deserialize(entry) {
+                    Ok(config) => Some(self.user(&config, &mut Vec::new())),
+                    Err(_) => Some(self.unchanged_user(UserKey::deserialize(entry).ok()?)),
+                };
+                self.users = users.iter().filter_map(user).collect();
                 self.jwt = jwt.and(self.jwt.take());
+            } else {
+                self.users = mentioned(&text, self.users.clone(), |user| user.key.mark());
             }
             format!("invalid auth file {}: {error}", path.display())
         })
@@ -152,6 +163,14 @@ impl Settings {
 }
 
 impl UserKey {
+    /// Returns the text by which the entry can be found in its file.
+    fn mark(&self) -> String {
+        match self.token_file.as_ref().or(self.password_hash_file.as_ref()) {
+            Some(path) => path.display().to_string(),
+            None => format!("{}{}", self.name, self.group),
+        }
+    }
+
     fn validate(&self) -> Result<(), String> {
         if self.name.is_empty() == self.group.is_empty() {
             return Err("each entry of `users` must have either a name or a group".to_owned());
@@ -163,6 +182,23 @@ impl UserKey {
             _ => Ok(()),
         }
     }
+}
+
+/// Returns the entries whose marks occur in `text`, which is not valid YAML. A text without any mark is
+/// a damaged file rather than an edit, and removes no entry.
+fn mentioned<T>(text: &str, entries: Vec<T>, mark: impl Fn(&T) -> String) -> Vec<T> {
+    let is_of_word = |c: char| c.is_alphanumeric() || "-_./@".contains(c);
+    let occurs = |entry: &T| {
+        let mark = mark(entry);
+        text.lines().filter(|line| !line.trim_start().starts_with('#')).any(|line| {
+            line.match_indices(mark.as_str()).any(|(at, _)| {
+                !line[..at].ends_with(is_of_word)
+                    && !line[at + mark.len()..].starts_with(is_of_word)
+            })
+        })
+    };
+    let (found, missing): (Vec<T>, Vec<T>) = entries.into_iter().partition(occurs);
+    if found.is_empty() { missing } else { found }
 }
 
 fn no_users(path: &Path) -> String {
