@@ -49,7 +49,7 @@ impl Selector {
     /// Returns whether the selector can match a series with this label. An empty value means that the
     /// label is absent.
     pub(crate) fn allows(&self, name: &str, value: &str) -> bool {
-        self.matchers.iter().all(|matcher| matcher.name() != name || matcher.matches(value))
+        super::output::allows(&self.matchers, name, value)
     }
 
     /// Returns the selector for the native histograms from which the selected series can be converted.

@@ -36,11 +36,24 @@ impl Rule {
 
     /// Returns whether `selector` may match a series of the rule that has the name `metric`.
     pub(crate) fn may_match(&self, metric: &str, selector: &[Matcher]) -> bool {
-        let allows = |(name, value): (&str, &str)| {
-            selector.iter().all(|matcher| matcher.name() != name || matcher.matches(value))
-        };
-        allows((METRIC_NAME, metric)) && self.fixed_labels().all(allows)
+        allows(selector, METRIC_NAME, metric)
+            && self.fixed_labels().all(|(name, value)| allows(selector, name, value))
     }
+}
+
+/// Returns whether `selector` can match a series with this label.
+///
+/// Callers compare a selector with all rules or senders, so a large pattern runs without delaying
+/// other tasks. An inexact result would make its rule wait for unrelated input.
+pub(super) fn allows(selector: &[Matcher], name: &str, value: &str) -> bool {
+    /// Maximum memory of a pattern that is matched on an async worker, in bytes.
+    const MAX_INLINE_PATTERN: usize = 48 << 10;
+    selector.iter().filter(|matcher| matcher.name() == name).all(|matcher| {
+        match matcher.set_matches().is_none() && matcher.memory() > MAX_INLINE_PATTERN {
+            true => varve_runtime::block_in_place(|| matcher.matches(value)),
+            false => matcher.matches(value),
+        }
+    })
 }
 
 impl Group {
