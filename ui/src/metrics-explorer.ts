@@ -213,7 +213,7 @@ export function openExplorer(range: { start: string; end: string }, actions: Exp
       const match = selector(metric, selected);
       show(preview, match);
       try {
-        const params = { ...range, "match[]": match, limit: String(MAX_SERIES) };
+        const params = { ...range, "match[]": match, limit: String(MAX_SERIES), partial_response: "true" };
         const response = await call<typeof series>("series", params, signal, "POST");
         series = response.data;
         draw();

@@ -103,7 +103,7 @@ impl Export {
             start = slice.1;
         }
         let exported = read::range((begin, end));
-        blocks.retain(|block| block.quarantine_reason.is_some() && block.overlaps(&exported));
+        blocks.retain(|block| block.is_unacknowledged_loss() && block.overlaps(&exported));
         Ok(blocks)
     }
 

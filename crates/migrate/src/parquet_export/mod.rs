@@ -150,8 +150,9 @@ impl ParquetExport {
             Ok(blocks) => blocks,
             Err(available) => return Ok(DayOutcome::Expired { available, archived_rows }),
         };
-        let (quarantined, readable): (Vec<BlockEntry>, _) =
+        let (mut quarantined, readable): (Vec<BlockEntry>, _) =
             blocks.into_iter().partition(|block| block.quarantine_reason.is_some());
+        quarantined.retain(BlockEntry::is_unacknowledged_loss);
         let mut series = self.read_blocks(&snapshot, readable, range, sorter).await?;
 
         let mut file = FileWriter::create(&self.destination.staged_file(), resolution)?;
