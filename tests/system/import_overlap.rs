@@ -298,6 +298,16 @@ fn other_value_of_an_external_label_is_refused_only_for_the_samples_of_the_live_
 }
 
 #[test]
+fn series_with_a_label_that_relabeling_removes_from_live_series_are_refused() {
+    let rules = "write_relabel_configs: [{regex: job, action: labeldrop}], rollups_after: 1d";
+    let fixture = Fixture::with_config(&CONFIG.replace("rollups_after: 1d", rules));
+    let scraper = Scraper { start: MIDNIGHT + 1_000, external_labels: &[] };
+    scraper.write(&fixture.varve, 50..100);
+    scraper.write_block(&fixture.source, 0..100);
+    assert!(fixture.refused(&[]).contains("use --config-file"));
+}
+
+#[test]
 fn stream_of_the_source_does_not_count_as_another_stream_with_fewer_labels() {
     let fixture = Fixture::new();
     let new =

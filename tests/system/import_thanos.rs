@@ -579,6 +579,9 @@ fn import_is_refused_if_retention_would_remove_a_selected_series() {
         let file = ["--config-file", config.to_str().expect("a UTF-8 path")];
         fixture.refusals(&source("thanos-raw"), &[&file, flags].concat())
     };
+    std::fs::write(&config, "compactor: {max_bucket_size: 1KiB}").expect("write the configuration");
+    let flag = format!("--config-file={}", config.display());
+    assert!(fixture.refusals(&source("thanos-raw"), &[&flag]).contains("max_bucket_size"));
     let (load, rollups) =
         (["--match=node_load1"], "rollup_5m_retention: 8d, rollup_1h_retention: 9d");
     for (limits, flags, expected) in [

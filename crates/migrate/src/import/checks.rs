@@ -19,7 +19,7 @@ use super::{Consequence, Import, Job, Outcome, Plan, Source};
 use crate::MigrateError;
 use crate::error::Result;
 use crate::ingesters::name_matcher;
-use crate::table::utc;
+use crate::table::{bytes, utc};
 
 /// Length of the period whose series are sampled from a running server.
 const SAMPLED_MS: i64 = 5 * 60_000;
@@ -46,6 +46,7 @@ impl Import {
             }
         }
         self.check_replica_flags(&names, plan);
+        self.check_size(&pending, plan).await?;
         self.scan_series(&pending, plan).await?;
         if let Source::Server(server) = &self.source {
             server.check_names().await?;
@@ -78,6 +79,32 @@ impl Import {
             end.unwrap_or_default()
         );
         plan.object(Consequence::UnshippedDuplicates, reason);
+    }
+
+    /// Refuses `jobs` if the size limit of the bucket would remove the oldest blocks afterward.
+    async fn check_size(&self, jobs: &[Job], plan: &mut Plan) -> Result<()> {
+        let limit = self.options.max_bucket_size;
+        if limit == 0 || jobs.is_empty() {
+            return Ok(());
+        }
+        // Prometheus does not record the size of a block. A sample takes about one byte.
+        let blocks = jobs.iter().flat_map(|job| &job.blocks);
+        let sizes = blocks.map(|block| block.bytes().max(block.meta.stats.num_samples));
+        let mut size = sizes.fold(0, u64::saturating_add);
+        for tenant in self.catalog.tenants().await? {
+            let blocks = self.catalog.refresh(&tenant).await?.all_blocks().await?;
+            size = blocks.iter().map(|block| block.size()).fold(size, u64::saturating_add);
+        }
+        if size > limit {
+            let reason = format!(
+                "the bucket could grow to {}, so the compactor would delete the oldest blocks. Raise \
+                 compactor.max_bucket_size ({}) first, or import a shorter period with --start",
+                bytes(size),
+                bytes(limit)
+            );
+            plan.object(Consequence::ExpiredSamples, reason);
+        }
+        Ok(())
     }
 
     /// Refuses a misspelled `--replica-label`. `names` has the label names of the sampled series.
@@ -135,7 +162,7 @@ impl Import {
         }
         let live = fix.map(|(example, flags)| {
             format!(
-                "imported series such as {example} differ from live series only by external labels. \
+                "imported series such as {example} differ from live series only by some labels. \
                  If both come from the same server, queries such as sum() would count them twice. To \
                  make the labels equal, use {flags}"
             )

@@ -19,6 +19,9 @@ const MAX_DIFFERENCES: usize = 64;
 /// Maximum number of alternatives in a refusal.
 const MAX_SUGGESTIONS: usize = 3;
 
+/// The fix for live series that lack some of the labels of the source's series.
+const RELABELING_FIX: &str = "--config-file with write_relabel_configs that remove the same labels";
+
 /// A bounded sample of imported series, and the result of comparing it with live series.
 pub(super) struct LabelSample {
     /// The names of the external labels that the import adds.
@@ -40,8 +43,8 @@ struct SampledSeries {
     is_live: bool,
     /// For each similar live series, the flag changes that would remove the difference.
     fixes: BTreeSet<String>,
-    /// The live series with another value of an external label, by their flag changes. They usually
-    /// come from other servers.
+    /// The live series with another value of an external label or with fewer labels, by their flag
+    /// changes. Only their samples show whether they come from the same server.
     other_values: BTreeMap<String, Labels>,
 }
 
@@ -129,6 +132,8 @@ impl LabelSample {
                 {
                     series.other_values.insert(flags(&series.labels, live), live.clone());
                 }
+            } else if live.iter().all(|(name, value)| series.labels.get(name) == value) {
+                series.other_values.insert(RELABELING_FIX.to_owned(), live.clone());
             }
         }
         self.metrics.insert(rank, metric);

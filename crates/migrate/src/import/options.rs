@@ -42,6 +42,8 @@ pub struct ImportOptions {
     pub remote_write: RemoteWriteChoice,
     /// The header that names the tenant of a write, in addition to the standard headers.
     pub tenant_header: String,
+    /// The size above which the compactor removes the oldest blocks, in bytes, or 0.
+    pub max_bucket_size: u64,
     /// The consequences for which a plan is not refused.
     pub accepted: BTreeSet<Consequence>,
     /// Number of concurrent jobs; 0 is treated as 1. See [`JOB_MEMORY`].
@@ -71,6 +73,7 @@ impl Default for ImportOptions {
             reimport: false,
             remote_write: RemoteWriteChoice::default(),
             tenant_header: String::new(),
+            max_bucket_size: 0,
             accepted: BTreeSet::new(),
             jobs: 1,
             dry_run: false,

@@ -123,7 +123,6 @@ pub(super) async fn select(
             )),
         };
     }
-    entries.retain(|entry| entry.server().is_some() || entry.tenant(target.1).is_some());
     if entries.iter().any(Entry::has_rules) {
         let receivers = join_all(entries.iter().map(|entry| identify(entry.server()))).await;
         entries.iter_mut().zip(receivers).for_each(|(entry, receiver)| entry.receiver = receiver);
@@ -140,8 +139,20 @@ fn parse(yaml: &str) -> Result<Vec<Entry>, String> {
 }
 
 fn choose(mut entries: Vec<Entry>, (tenant, header): Target<'_>) -> Result<Vec<Entry>, String> {
-    let has_varve = entries.iter().any(|entry| entry.receiver == Receiver::Varve);
-    entries.retain(|e| e.receiver == if has_varve { Receiver::Varve } else { Receiver::Unknown });
+    let names_tenant = |entry: &Entry| entry.tenant(header).as_ref() == Some(tenant);
+    let is_varve = |entry: &Entry| entry.receiver == Receiver::Varve;
+    let has_varve = entries.iter().any(is_varve);
+    let has_named_varve = entries.iter().any(|entry| is_varve(entry) && names_tenant(entry));
+    // A Varve cluster with authentication does not identify itself.
+    entries.retain(|entry| match entry.receiver {
+        Receiver::Varve => true,
+        Receiver::Other => false,
+        Receiver::Unknown => {
+            !has_varve
+                || (entry.has_credentials() && entry.is_plausible())
+                || (names_tenant(entry) && !has_named_varve)
+        }
+    });
     if !entries.iter().any(Entry::has_rules) {
         return Ok(Vec::new());
     }
@@ -150,22 +161,27 @@ fn choose(mut entries: Vec<Entry>, (tenant, header): Target<'_>) -> Result<Vec<E
          add series that Prometheus does not send to that tenant. Pass {}",
         flags(&entries)
     );
-    let is_named = entries.iter().any(|entry| entry.tenant(header).as_ref() == Some(tenant));
+    let is_named = entries.iter().any(names_tenant);
     entries.retain(|entry| match entry.tenant(header) {
         Some(named) => named == *tenant,
         None if *tenant == TenantId::anonymous() => true,
         // Credentials or a proxy can select the tenant.
-        None => !is_named && (entry.has_credentials() || !has_varve),
+        None => !is_named && (entry.has_credentials() || !is_varve(entry)),
     });
+    // An entry with another path may send to Varve through a proxy, but only if no entry fits better.
+    if entries.iter().any(Entry::is_plausible) {
+        entries.retain(|entry| entry.server().is_some() || names_tenant(entry));
+    }
     let Some(first) = entries.first() else { return Err(refusal) };
     let is_unanimous = entries.iter().all(|entry| entry.has_rules_of(first));
     let has_one_destination = entries.iter().all(|entry| {
         entry.server() == first.server()
-            && (entry.tenant(header).is_some() || (has_varve && !entry.has_credentials()))
+            && (names_tenant(entry) || (is_varve(entry) && !entry.has_credentials()))
     });
-    // Thanos Receive and Mimir use the other paths.
-    let is_plausible = has_varve || entries.iter().any(|entry| entry.url.contains(WRITE_PATHS[0]));
-    match (is_unanimous || has_one_destination) && (is_plausible || !first.has_rules()) {
+    let is_plausible = entries.iter().any(Entry::is_plausible);
+    match (is_unanimous || has_one_destination)
+        && (is_plausible || (is_unanimous && !first.has_rules()))
+    {
         true => Ok(entries),
         false => Err(refusal),
     }
@@ -230,6 +246,11 @@ impl Entry {
                 self.label()
             )
         })
+    }
+
+    /// Returns whether the entry probably sends to Varve. Thanos Receive and Mimir use other paths.
+    fn is_plausible(&self) -> bool {
+        self.receiver == Receiver::Varve || self.public_url().ends_with(WRITE_PATHS[0])
     }
 
     fn has_rules(&self) -> bool {
@@ -317,6 +338,12 @@ mod tests {
             (&[(plain, "", "a", Unknown), ("w/api/v1/write", "", "", Unknown)], None),
             (&[(plain, "", "a", Unknown), ("w/api/v1/write", "", "b", Other)], Some("0")),
             (&[(plain, "", "a", Other)], Some("")),
+            (
+                &[(plain, "", "", Varve), ("w/tenant/a/api/v1/write", token, "a", Unknown)],
+                Some("1"),
+            ),
+            (&[("proxy/a/write", "", "a", Unknown)], None),
+            (&[("cloud/push", token, "b", Unknown), (plain, token, "a", Unknown)], Some("1")),
             (&[("thanos/api/v1/receive", "", "a", Unknown)], None),
         ] {
             assert_eq!(chosen("a", cases).as_deref(), expected, "{cases:?}");

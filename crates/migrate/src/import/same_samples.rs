@@ -1,8 +1,9 @@
 //! Finds out whether source series and stored series come from the same server, by their samples.
 //!
 //! Two servers can have equal constant series, such as recorded counts. Only equal samples with
-//! changing values therefore count as evidence. For a label value that the user has typed, similar
-//! values in most series are enough, because the source may be the other server of an HA pair.
+//! changing values therefore count as evidence. For a label value that the user has typed, or a label
+//! that relabeling may have removed, similar values in most series are enough. The source may be the
+//! other server of an HA pair.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -61,15 +62,22 @@ impl Import {
             Ok(())
         };
         self.read_stored((job, &series), range, None, compare).await?;
+        // Constant series such as `up` count only if the source has no others.
+        let varying = source.values().filter(|samples| varies(samples)).count();
+        let counted = if varying > 0 { sampled * varying / source.len() } else { sampled };
         let mut groups = BTreeMap::<&String, (i64, usize)>::new();
         for (Pair { imported, stored, group }, agreement) in by_stored.values().flatten() {
-            let (votes, similar) = groups.entry(group).or_default();
+            let ((votes, similar), is_varying) =
+                (groups.entry(group).or_default(), varies(&source[imported]));
             let mut typed = self.options.external_labels.keys();
-            let is_typed = typed.any(|name| imported.get(name) != stored.get(name));
-            *similar += usize::from(is_typed && agreement.is_similar);
-            *votes += if varies(&source[imported]) { agreement.vote() } else { 0 };
+            let is_suspect = typed.any(|name| imported.get(name) != stored.get(name))
+                || (imported != stored
+                    && stored.iter().all(|(name, value)| imported.get(name) == value));
+            *similar +=
+                usize::from(is_suspect && agreement.is_similar && (is_varying || varying == 0));
+            *votes += if is_varying { agreement.vote() } else { 0 };
         }
-        groups.retain(|_, (votes, similar)| *votes > 0 || 2 * *similar > sampled);
+        groups.retain(|_, (votes, similar)| *votes > 0 || 2 * *similar > counted);
         Ok(groups.pop_first().map(|(group, _)| group.clone()))
     }
 

@@ -129,15 +129,17 @@ async fn apply_retention(context: Context, stopped: &[String]) -> Result<(), Fai
 
 /// Fails if samples of `tenant` in `range` may be lost, and no operator has acknowledged the loss.
 pub(super) async fn check_no_loss(
+    config: &Config,
     bucket: &Bucket,
     tenant: &TenantId,
     range: TimeRange,
 ) -> Result<(), Failure> {
     let store = BucketTableStore(bucket.clone());
     let losses = BucketCoverage::read(&store, SystemClock.now_ms()).await?.losses;
-    let loss = losses.iter().find(|loss| {
-        let period = missing_period(loss);
-        period.range.overlaps(&range) && period.tenant.is_none_or(|of| of == *tenant)
+    let overrides = config.overrides(&mut Files::default(), |_| {})?;
+    let late_ms = overrides.tenant(tenant).out_of_order_window.as_ms();
+    let loss = losses.iter().map(|loss| loss.bounded(late_ms)).find(|loss| {
+        loss.overlaps(range) && loss.tenant.as_ref().is_none_or(|of| of == tenant.as_str())
     });
     loss.map_or(Ok(()), |loss| {
         let command = format!("varve cluster acknowledge-loss {}", loss.node);

@@ -105,7 +105,7 @@ pub(super) async fn run(flags: ExportFlags) -> Result<(), Failure> {
         record_use(&config, &catalog, &tenant, &selectors).await;
     }
     outcome?;
-    super::bucket::check_no_loss(catalog.bucket(), &tenant, range).await
+    super::bucket::check_no_loss(&config, catalog.bucket(), &tenant, range).await
 }
 
 /// Keeps the exported metrics off the list of unused metrics. An export needs only read access to the

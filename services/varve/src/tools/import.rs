@@ -141,7 +141,7 @@ struct AcceptedFlags {
     /// Let the external labels of blocks replace the labels of their series, as in Thanos.
     #[arg(long)]
     allow_replaced_labels: bool,
-    /// Import samples that the tenant's retention will delete.
+    /// Import samples that the tenant's retention or `compactor.max_bucket_size` will delete.
     #[arg(long)]
     allow_expired_samples: bool,
     /// Import although partly filled rollup windows hide some of the samples.
@@ -185,6 +185,7 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
     let (url, client) = file.map(|path| other_bucket(path, &config)).transpose()?.unzip();
     let source = flags.source(url.or(flags.source.clone()).unwrap_or_default())?;
     let mut options = flags.options(matches!(source, ImportSource::Server(_)))?;
+    options.max_bucket_size = config.compactor.max_bucket_size.0;
     options.tenant_header = config.server.tenant_header.as_str().to_owned();
     if !flags.dry_run {
         check_may_write(&config)?;

@@ -81,7 +81,8 @@ pub(crate) async fn run(flags: RestoreFlags) -> Result<(), Failure> {
         check_may_write(&config)?;
     }
     let destination = destination(&config, &context, &selection.tenant).await?;
-    restore_tenant(point, selection, destination, options, (&context.bucket_flag, print)).await
+    let bucket_flag = context.bucket_flag + &flags.flags.config_flags();
+    restore_tenant(point, selection, destination, options, (&bucket_flag, print)).await
 }
 
 impl RestoreFlags {
