@@ -37,11 +37,7 @@ export function remember(text: string): void {
 export function openHistory(selected: (text: string) => void): void {
   const list = h("div", null);
   const search = filter("Filter the history", draw);
-  const clear = h(
-    "button",
-    { type: "button", onclick: () => (store([]), draw()) },
-    "Clear history",
-  );
+  const clear = h("button", { type: "button", onclick: () => (store([]), draw()) }, "Clear history");
   const element = dialog("Query history", h("div", { class: "toolbar" }, search, clear), list);
 
   function draw(): void {

@@ -8,7 +8,12 @@ import { defaultTenant, remove, tenant, token } from "./settings";
 export function signIn(error: string): HTMLElement {
   // An HTTP header can contain only printable ASCII characters.
   const tokenInput = h("input", { type: "password", required: true, pattern: "[ -~]+", autocomplete: "off" });
-  const tenantInput = h("input", { value: tenant.value, placeholder: defaultTenant, spellcheck: "false", autocomplete: "off" });
+  const tenantInput = h("input", {
+    value: tenant.value,
+    placeholder: defaultTenant,
+    spellcheck: "false",
+    autocomplete: "off",
+  });
   const onsubmit = (event: Event): void => {
     event.preventDefault();
     // The previous token may have expired without a sign-out.
