@@ -349,3 +349,16 @@ fn exported_and_young_metrics_are_not_unused() {
     export(&read_only, "parquet", "by_read_only_export");
     assert_eq!(unused_names(&varve), ["old", "unread"]);
 }
+
+#[test]
+fn metric_that_has_reached_a_retention_shorter_than_the_period_is_not_young() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let limits =
+        json!({"retention": "15d", "retention_rules": [{"series": "brief", "keep": "2d"}]});
+    let config = json!({"limits": {"inline": {"defaults": limits}}});
+    let varve = Varve::new(BINARY, "varve", dir.path()).config(&config.to_string()).started();
+    let all = [("old", 15), ("brief", 2), ("young", 14)]
+        .map(|(name, days)| series(&[("__name__", name)], &points(days * DAY_MS - 600_000)));
+    assert_eq!(send(&varve.write_url(), TENANT, body(all.into())).status, 204);
+    assert_eq!(unused_names(&varve), ["brief", "old"]);
+}

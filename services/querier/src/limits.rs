@@ -1,4 +1,4 @@
-//! Per-tenant limits on the cost of queries.
+//! The per-tenant limits that affect queries.
 
 use std::time::Duration;
 
@@ -15,6 +15,10 @@ pub trait CostLimits: Send + Sync {
 
     /// Returns the first of the tenant's `blocked_queries` that matches a request.
     fn find_block(&self, tenant: &TenantId, request: &QueryIdentity<'_>) -> Option<BlockedQuery>;
+
+    /// Returns the longest time for which any series of `metric` is kept, in milliseconds, or `None` if
+    /// there is no limit.
+    fn retention_ms(&self, tenant: &TenantId, metric: &str) -> Option<i64>;
 }
 
 impl Service {

@@ -42,6 +42,9 @@ pub(crate) struct SavedState<A = BTreeMap<String, Vec<Alert>>> {
     /// The rules that are behind. Release 0.2.0 saves only `missed_since_ms`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) backlogs: Vec<Backlog>,
+    /// The time at which outdated alerts were discarded. Earlier slots send no notifications.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) alerts_restart_ms: Option<i64>,
 }
 
 /// An alerting rule in a [`SavedState`].

@@ -59,9 +59,9 @@ impl TenantManager {
         let tenants = &self.deps.tenants;
         tenants.deleted.replace(deletions.collect());
         tenants.known.retain(|tenant| !tenants.deleted.is_purged(tenant));
-        let kept = records
-            .iter()
-            .filter_map(|(id, new)| Some((id.clone(), (new.deletion?.state, new.limits.clone()?))));
+        let kept = records.iter().filter_map(|(id, new)| {
+            Some((id.clone(), (new.deletion.map(|at| at.state), new.limits.clone()?)))
+        });
         self.deps.kept_limits.apply(kept.collect());
     }
 
@@ -136,7 +136,9 @@ impl TenantManager {
                 Err(Error::new(ErrorKind::Conflict, message))
             }
             Some(state @ (DeletionState::Scheduled | DeletionState::Deleted)) => {
-                self.change(tenant, current.next(None)).await?;
+                let mut record = current.next(None);
+                record.limits.take_if(|_| self.deps.kept_limits.configured(tenant).is_some());
+                self.change(tenant, record).await?;
                 tracing::info!(%tenant, ?state, "restored a tenant");
                 Ok(())
             }

@@ -97,8 +97,9 @@ pub trait KeptLimits: Send + Sync {
     fn apply(&self, recorded: RecordedLimits);
 }
 
-/// The state of each deletion that has limits, with the result of [`KeptLimits::configured`].
-pub type RecordedLimits = BTreeMap<TenantId, (DeletionState, serde_json::Value)>;
+/// The recorded results of [`KeptLimits::configured`], each with the state of the deletion, or `None`
+/// after its cancellation.
+pub type RecordedLimits = BTreeMap<TenantId, (Option<DeletionState>, serde_json::Value)>;
 
 /// The dependencies of a [`TenantManager`].
 pub struct Deps {

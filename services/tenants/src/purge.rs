@@ -64,7 +64,10 @@ impl TenantManager {
         let known = self.records.lock().clone();
         let mut due = Vec::new();
         for (tenant, record) in known {
-            let Some(deletion) = record.deletion else { continue };
+            let Some(deletion) = record.deletion else {
+                self.update_kept_limits(&tenant, &record).await?;
+                continue;
+            };
             let record = match deletion.state {
                 DeletionState::Scheduled if self.has_passed(deletion.purge_at_ms).await? => {
                     self.advance(&tenant, &record, DeletionState::Purging).await?
@@ -88,10 +91,12 @@ impl TenantManager {
         Ok(due)
     }
 
-    /// Records the tenant's limits again if its entry has changed since `record`.
+    /// Records the tenant's limits again if its entry has changed since `record`. After a cancellation,
+    /// the limits are recorded only until the tenant has an entry again.
     async fn update_kept_limits(&self, tenant: &TenantId, record: &Record) -> Result<(), Error> {
-        let limits = self.deps.kept_limits.configured(tenant);
-        if limits.is_some() && limits != record.limits {
+        let Some(configured) = self.deps.kept_limits.configured(tenant) else { return Ok(()) };
+        let limits = record.deletion.map(|_| configured);
+        if limits != record.limits {
             self.append_record(tenant, Record { limits, ..record.next(record.deletion) }).await?;
         }
         Ok(())

@@ -31,9 +31,11 @@ pub(crate) struct Record {
 }
 
 impl Record {
-    /// Returns the record that follows this record. The limits are kept as long as there is a deletion.
+    /// Returns the record that follows this record. The limits are kept unless the name of a purged
+    /// tenant is released.
     pub(crate) fn next(&self, deletion: Option<TenantDeletion>) -> Self {
-        let limits = deletion.and(self.limits.clone());
+        let was_purged = self.deletion.is_some_and(|at| at.state != DeletionState::Scheduled);
+        let limits = self.limits.clone().filter(|_| deletion.is_some() || !was_purged);
         Self { number: self.number + 1, deletion, limits }
     }
 

@@ -84,10 +84,8 @@ fn scheduled_tenant_keeps_its_retention_and_alertmanagers_and_its_senders_page_n
     assert!(problems.iter().all(|problem| !problem.summary.contains("shop")), "{problems:?}");
     varve.compact(&[]);
 
-    set_limits(entry(&own));
-    varve.kill();
-    varve.start();
     cli(&varve, &["restore", "shop"]).expect("cancel the deletion");
+    varve.compact(&[]);
     let query = [("query", "count_over_time(orders[100d])")];
     let response = http::get(&varve.url("/tenant/shop/api/v1/query"), &query);
     assert_eq!(response.json()["data"]["result"][0]["value"][1], "1", "{}", response.body);

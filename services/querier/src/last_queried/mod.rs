@@ -41,7 +41,7 @@ const SHUTDOWN_FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct LastQueried {
     bucket: Bucket,
     tenants: Arc<TenantRegistry>,
-    clock: Arc<dyn Clock>,
+    pub(crate) clock: Arc<dyn Clock>,
     recorder: Mutex<Recorder>,
     /// The path of the [`pending_file`].
     file: PathBuf,

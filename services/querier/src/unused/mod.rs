@@ -71,8 +71,9 @@ impl Service {
             // A loss before the period can only keep metrics off the list, so it is not a caveat.
             let earlier = this.reader.session(tenant.clone());
             let names = now.by_value.keys().filter(|name| unused.contains(family(name)));
-            let names = names.map(String::as_str).collect();
-            for name in age::younger_than(&earlier, names, since_ms).await? {
+            let names = names.map(|name| (name.as_str(), this.limits.retention_ms(&tenant, name)));
+            let period = TimeRange::new(since_ms, this.last_queried.clock.now_ms());
+            for name in age::young_metrics(&earlier, names.collect(), period).await? {
                 unused.remove(family(name));
             }
             now.by_value.retain(|name, _| unused.contains(family(name)));

@@ -96,7 +96,8 @@ impl Shared {
             other.key != *key && other.key.has_scope_of(key) && identities.any(|id| id == identity)
         });
         let parse = |CachedState { summary, parsed, .. }: &mut CachedState| {
-            let read = || Some(self.saved_state(&summary.group)).filter(|at| !self.is_outdated(at));
+            let read =
+                || Some(self.saved_state(&summary.group)).filter(|at| !self.is_outdated(&at.group));
             Arc::clone(parsed.get_or_insert_with(|| Arc::new(read().unwrap_or_default())))
         };
         others.map(parse).collect()

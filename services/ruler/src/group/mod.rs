@@ -161,8 +161,8 @@ impl GroupRunner {
             duplicates: Mutex::default(),
         };
         // The new position would make the discarded alerts appear recent.
-        if runner.state.lock().alerts_restart_ms.is_some() {
-            runner.save(false);
+        if shared.is_outdated(&group.key.id()) {
+            runner.save(true);
         }
         runner.report_position();
         runner

@@ -2,7 +2,7 @@
 //!
 //! The state is saved when an alert changes. The position of the group is part of the checkpoint.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -68,10 +68,10 @@ impl Shared {
 
     /// Returns whether a group has been run before, but no ruler has run it with its saved state for
     /// [`MAX_ALERT_STATE_AGE_MS`].
-    pub(super) fn is_outdated(&self, saved: &SavedState) -> bool {
+    pub(super) fn is_outdated(&self, id: &str) -> bool {
         // A ruler that ran on the emptied bucket before a restore has not seen the restored state.
-        let version = self.store.version(&state::name(&saved.group));
-        let run_ms = version.max(self.checkpoints.last_run_ms(&saved.group, version).unwrap_or(0));
+        let version = self.store.version(&state::name(id));
+        let run_ms = version.max(self.checkpoints.last_run_ms(id, version).unwrap_or(0));
         run_ms > 0 && run_ms <= self.clock.now_ms() - MAX_ALERT_STATE_AGE_MS
     }
 
@@ -79,12 +79,10 @@ impl Shared {
     /// of an outdated state are discarded.
     pub(crate) fn load_state(&self, group: &Arc<Group>) -> GroupState {
         let (mut saved, now) = (self.saved_state(&group.key.id()), self.clock.now_ms());
-        let is_outdated = self.is_outdated(&saved);
-        if is_outdated {
-            saved.alerts.clear();
+        if self.is_outdated(&saved.group) {
+            (saved.alerts, saved.alerts_restart_ms) = (BTreeMap::new(), Some(now));
         }
         let mut state = GroupState::new(Arc::clone(group), saved, now);
-        state.alerts_restart_ms = is_outdated.then_some(now);
         self.adopt_alerts(&mut state);
         state
     }

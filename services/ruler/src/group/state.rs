@@ -37,7 +37,7 @@ pub(crate) struct GroupState {
     pub(super) removed_output: Option<Output>,
     /// The clusters whose samples were missing in recent results of the recording rules.
     pub(super) incomplete: BTreeMap<String, IncompleteResults>,
-    /// The time at which outdated alerts were discarded. Earlier slots send no notifications.
+    /// See [`SavedState::alerts_restart_ms`].
     pub(super) alerts_restart_ms: Option<i64>,
 }
 
@@ -45,7 +45,9 @@ impl GroupState {
     /// Creates the state of `group` from the state that was saved for any version of it.
     pub(super) fn new(group: Arc<Group>, mut saved: SavedState, now: i64) -> Self {
         let removed = saved.take_rules().collect();
-        let SavedState { evaluated_ms, missed_since_ms, output, backlogs, .. } = saved;
+        let SavedState {
+            evaluated_ms, missed_since_ms, output, backlogs, alerts_restart_ms, ..
+        } = saved;
         let start_ms = if evaluated_ms == 0 { now } else { evaluated_ms.min(now) };
         let mut state = Self {
             group: Arc::clone(&group),
@@ -59,7 +61,7 @@ impl GroupState {
             removed,
             removed_output: None,
             incomplete: BTreeMap::new(),
-            alerts_restart_ms: None,
+            alerts_restart_ms,
         };
         state.assign(&group.rules, now);
         let written_ms = output.as_ref().map_or(evaluated_ms - group.offset, |at| at.time_ms);
@@ -195,8 +197,16 @@ impl GroupState {
         let (evaluated_ms, backlogs) = (self.evaluated_ms, self.backlogs());
         let missed_since_ms = backlogs.iter().map(Backlog::first_slot).min();
         let (alerts, rules) = (BTreeMap::new(), Vec::new());
-        let mut saved =
-            SavedState { group, evaluated_ms, alerts, rules, missed_since_ms, output, backlogs };
+        let mut saved = SavedState {
+            group,
+            evaluated_ms,
+            alerts,
+            rules,
+            missed_since_ms,
+            output,
+            backlogs,
+            alerts_restart_ms: self.alerts_restart_ms,
+        };
         let current = self.group.rules.iter().zip(&self.rules);
         for (rule, state) in current.filter(|(rule, _)| !rule.is_recording()) {
             saved.push(rule.signature(), None, &state.alerts);

@@ -2,6 +2,7 @@
 //!
 //! Operators remove the tenant's entry from the limits during the grace period. The defaults would then
 //! delete samples that a cancellation must restore, and would send the tenant's alerts to another team.
+//! After a cancellation, these limits apply until the tenant has an entry again.
 
 use std::sync::Arc;
 
@@ -57,7 +58,7 @@ impl LimitsInEffect {
                 retention_of(&Limits::default())
             });
             // A purged tenant sends no alerts.
-            patch.alertmanagers.take_if(|_| *state != DeletionState::Scheduled);
+            patch.alertmanagers.take_if(|_| state.is_some_and(|at| at != DeletionState::Scheduled));
             Arc::make_mut(&mut overrides).insert_missing(tenant, &patch);
         }
         self.published.send_replace(overrides);

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use varve_compactor::{Retention, RetentionSource};
 use varve_distributor::{Limits, Overrides};
-use varve_model::TenantId;
+use varve_model::{METRIC_NAME, TenantId};
 use varve_querier::CostLimits;
+use varve_runtime::config::HumanDuration;
 use varve_service::{BlockedQuery, QueryIdentity, QueryLimits};
 
 /// The per-tenant limits currently in effect.
@@ -32,6 +33,28 @@ impl CostLimits for TenantLimits {
             .iter()
             .find(|block| block.matches(request))
             .cloned()
+    }
+
+    fn retention_ms(&self, tenant: &TenantId, metric: &str) -> Option<i64> {
+        let overrides = Arc::clone(&self.0.borrow());
+        let limits = overrides.tenant(tenant);
+        let ms = |period: HumanDuration| if period.0.is_zero() { i64::MAX } else { period.as_ms() };
+        let (mut of_rules, mut of_others) = (0, ms(limits.retention));
+        for rule in &limits.retention_rules {
+            let matchers = rule.series.matchers();
+            if matchers.iter().all(|m| m.name() != METRIC_NAME || m.matches(metric)) {
+                of_rules = of_rules.max(ms(rule.keep));
+                // The rule selects all remaining series of the metric.
+                if matchers.iter().all(|m| m.name() == METRIC_NAME) {
+                    of_others = 0;
+                    break;
+                }
+            }
+        }
+        let resolutions =
+            [limits.raw_retention, limits.rollup_5m_retention, limits.rollup_1h_retention];
+        let of_resolutions = resolutions.into_iter().map(ms).max()?;
+        Some(of_rules.max(of_others).min(of_resolutions)).filter(|ms| *ms < i64::MAX)
     }
 }
 
