@@ -111,8 +111,11 @@ pub fn router(services: Services) -> Result<Router, prometheus::Error> {
         app = app.layer(from_fn_with_state(periods, report_external_periods));
     }
     let permissions = Arc::new(permissions);
-    let authorizer =
-        Authorizer { access: services.access.clone(), permissions: Arc::clone(&permissions) };
+    let authorizer = Authorizer {
+        access: services.access.clone(),
+        permissions: Arc::clone(&permissions),
+        tenants: Arc::clone(&services.tenant_registry),
+    };
     let tenant_sources =
         TenantSources::new(services.tenant_header, services.tenant_from_basic_auth);
     let browser_guard = BrowserGuard {

@@ -69,6 +69,12 @@ impl UserDatabase {
         Self { settings, credentials, lists_users, mistakes }
     }
 
+    fn record_owners(&self, owners: &Owners) {
+        let identities = self.settings.users.iter().flat_map(|user| &user.identity);
+        let tenants = identities.map(|at| (at.name.as_str(), at.tenant_names())).collect();
+        owners.record(self.credentials.claims(), &tenants);
+    }
+
     fn is_enabled(&self) -> bool {
         self.lists_users || !self.settings.hashes.is_empty()
     }
@@ -154,7 +160,7 @@ impl Authenticator {
                     _ => {}
                 }
             }
-            recorded.record(last.credentials.claims());
+            last.record_owners(&recorded);
             Ok(last.clone())
         };
         let database = watch_files("users", read)?;
@@ -172,7 +178,7 @@ impl Authenticator {
     pub fn merge_credential_owners(&self, stored: &[u8]) -> Vec<u8> {
         let database = Arc::clone(&self.database.borrow());
         self.owners.add(stored);
-        self.owners.record(database.credentials.claims());
+        database.record_owners(&self.owners);
         self.owners.to_json()
     }
 
@@ -186,13 +192,22 @@ impl Authenticator {
     }
 
     /// Records a write request that was denied because its credentials in `headers` are invalid.
-    pub fn record_unauthenticated_write(&self, headers: &HeaderMap) {
+    ///
+    /// A user is not reported if all of its tenants have a deletion, because operators remove such users.
+    pub fn record_unauthenticated_write(
+        &self,
+        headers: &HeaderMap,
+        has_deletion: impl Fn(&TenantId) -> bool,
+    ) {
         let claim = match Authorization::parse(headers) {
             Ok(Authorization::Basic { user, .. }) => Some(Claim::UserName(user)),
             Ok(Authorization::Bearer(token)) => Some(Claim::of_token(token)),
             Err(_) => None,
         };
+        let tenants = claim.as_ref().map(|claim| self.owners.tenants_of(claim)).unwrap_or_default();
+        let is_deleted = |name: &String| TenantId::new(name).is_ok_and(|id| has_deletion(&id));
         let user = claim.and_then(|claim| self.owners.user_of(&claim));
+        let user = user.filter(|_| tenants.is_empty() || !tenants.iter().all(is_deleted));
         self.denials.record(user.as_deref(), false);
     }
 

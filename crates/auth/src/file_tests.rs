@@ -191,7 +191,7 @@ async fn removed_token_is_attributed_to_its_user_after_a_restart() {
     let users = site.start();
     users.merge_credential_owners(&stored);
     let header = (AUTHORIZATION, format!("Bearer {OLD}").parse().unwrap());
-    users.record_unauthenticated_write(&HeaderMap::from_iter([header]));
+    users.record_unauthenticated_write(&HeaderMap::from_iter([header]), |_| false);
     assert_eq!(users.denied_writes()[0].user.as_deref(), Some("ann"));
 }
 

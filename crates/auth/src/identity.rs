@@ -51,6 +51,11 @@ fn with_renamed_tenant_label(matchers: Vec<Matcher>) -> AccessMatchers {
 }
 
 impl Identity {
+    /// Returns the names of the user's tenants, or none if the user has access to all tenants.
+    pub(crate) fn tenant_names(&self) -> Vec<String> {
+        self.tenants.iter().flatten().map(ToString::to_string).collect()
+    }
+
     /// Returns the identity of a basic auth user when no user entries are configured: all rights
     /// except `admin`, for all tenants.
     pub(crate) fn with_default_rights(name: &str) -> Self {

@@ -17,6 +17,9 @@ struct Owner {
     /// The day on which the credential was last valid or last used, counted from the Unix epoch.
     day: i64,
     user: String,
+    /// The user's tenants, or none if the user has access to all tenants.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    tenants: Vec<String>,
 }
 
 /// The owners of credentials, by [`Claim::id`]. Only configured credentials get an entry.
@@ -28,9 +31,16 @@ fn today() -> i64 {
 }
 
 impl Owners {
-    /// Records credentials that are valid now, each with its user.
-    pub(crate) fn record<'a>(&self, valid: impl Iterator<Item = (Claim, &'a str)>) {
-        let owner = |user: &str| Owner { day: today(), user: user.to_owned() };
+    /// Records credentials that are valid now, each with its user. `tenants` has the tenants of each user.
+    pub(crate) fn record<'a>(
+        &self,
+        valid: impl Iterator<Item = (Claim, &'a str)>,
+        tenants: &BTreeMap<&str, Vec<String>>,
+    ) {
+        let owner = |user: &str| {
+            let tenants = tenants.get(user).cloned().unwrap_or_default();
+            Owner { day: today(), user: user.to_owned(), tenants }
+        };
         let valid = Vec::from_iter(valid.map(|(claim, user)| (claim.id(), owner(user))));
         self.0.lock().extend(valid);
     }
@@ -41,6 +51,11 @@ impl Owners {
         let owner = all.get_mut(&id)?;
         owner.day = today();
         Some(owner.user.clone())
+    }
+
+    /// Returns the tenants that the user of a credential had when the credential was last valid.
+    pub(crate) fn tenants_of(&self, claim: &Claim) -> Vec<String> {
+        self.0.lock().get(&claim.id()).map(|owner| owner.tenants.clone()).unwrap_or_default()
     }
 
     /// Adds the newer entries of `stored`. A damaged copy has no entries.

@@ -8,6 +8,7 @@ use axum::response::{IntoResponse, Response};
 use http::header::WWW_AUTHENTICATE;
 use http::{HeaderValue, StatusCode};
 use varve_auth::{AccessPolicy, Right};
+use varve_service::TenantRegistry;
 
 use crate::permission::{Permission, Permissions, is_control_request};
 use crate::request::audit_record::AuditRecord;
@@ -24,6 +25,7 @@ const MAX_DRAIN_BYTES: usize = 1 << 20;
 pub(crate) struct Authorizer {
     pub(crate) access: AccessPolicy,
     pub(crate) permissions: Arc<Permissions>,
+    pub(crate) tenants: Arc<TenantRegistry>,
 }
 
 /// Rejects unauthenticated requests with 401 and unauthorized requests with 403.
@@ -52,7 +54,9 @@ pub(crate) async fn authorize(
         Ok(identity) => identity,
         Err(error) => {
             if is_write && !error.kind.is_retryable() {
-                authenticator.record_unauthenticated_write(request.headers());
+                let deleted = &authorizer.tenants.deleted;
+                authenticator
+                    .record_unauthenticated_write(request.headers(), |id| deleted.contains(id));
             }
             let mut response = reject(request, error.into()).await;
             if response.status() == StatusCode::UNAUTHORIZED {
