@@ -105,17 +105,18 @@ impl GapList {
 
     /// Returns the range of the next search, which ends where the backlog of a running replica begins.
     ///
-    /// Earlier searches may have seen the samples of the `losses`, so the search returns to each loss
-    /// until [`Self::record_losses`] has recorded it.
+    /// Earlier searches may have seen the samples of the `losses`, so the search starts over
+    /// until [`Self::record_losses`] has recorded them.
     pub(super) fn search_range(
         &mut self,
         replicas: &[Replica],
         losses: &[TimeRange],
         now: i64,
     ) -> Option<TimeRange> {
-        let new = losses.iter().filter(|at| !self.searched_losses.contains(&(at.start, at.end)));
-        let lost_ms = new.map(|loss| loss.start.max(0) - CONTEXT_MS).min().unwrap_or(i64::MAX);
-        self.checked_ms = self.checked_ms.min(lost_ms.max(0));
+        // The last stored sample of a sender that was behind can be far older than the loss.
+        let is_new = |loss: &TimeRange| !self.searched_losses.contains(&(loss.start, loss.end));
+        let lost_ms = if losses.iter().any(is_new) { 0 } else { i64::MAX };
+        self.checked_ms = self.checked_ms.min(lost_ms);
         let running = || replicas.iter().filter(|replica| !replica.is_down);
         let end_ms = running().map(|replica| replica.sent_until_ms).min()?.min(now);
         // A new replica may be the successor of a replica that has stopped.
