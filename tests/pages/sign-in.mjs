@@ -32,8 +32,13 @@ await run(async () => {
 
   const editor = page.locator(".cm-content");
   const options = page.locator(".cm-tooltip-autocomplete li");
+  const enter = async (text) => {
+    await editor.press("Control+a");
+    await editor.press("Backspace");
+    await page.keyboard.insertText(text);
+  };
   const complete = async (expected) => {
-    await editor.fill("metric_of");
+    await enter("metric_of");
     await editor.press("Control+Space");
     await see(".cm-tooltip-autocomplete li", expected);
     assert.equal(await options.filter({ hasText: "metric_of_" }).count(), 1);
@@ -54,8 +59,8 @@ await run(async () => {
   await step("the first user works", async () => {
     await selectTenant("");
     await complete("metric_of_shop");
-    await editor.fill("metric_of_shop");
-    await editor.press("Enter");
+    await enter("metric_of_shop");
+    await press("Run");
     await see("tbody", "metric_of_shop");
     await page.goto(`${server}/query?g0.expr=metric_of_shop&g0.tab=1`);
     await complete("metric_of_shop");

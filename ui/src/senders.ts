@@ -133,7 +133,7 @@ export function senders(container: HTMLElement, signal: AbortSignal): void {
       const isFirst = (all ?? []).length === 0 && response.data.length > 0;
       all = response.data;
       draw();
-      if (isFirst) void refreshSeriesCounts();
+      if (isFirst) refreshSeriesCounts().catch((error: unknown) => signal.aborted || console.error(error));
     } catch (error) {
       if (!signal.aborted) show(list.isConnected ? problems : container, errorMessage(error));
     }
