@@ -98,7 +98,7 @@ pub(crate) struct Succession<'a> {
     pub(crate) restored_ms: Option<i64>,
     /// That restore, unless a snapshot follows it.
     restore: Option<RestoreRecord>,
-    /// The snapshot whose samples the bucket must have, and then the others of its history.
+    /// The snapshots of the previous history, newest first. The bucket must have the first one's samples.
     predecessors: Vec<SnapshotInfo>,
     /// The ID of the first snapshot of the history that the bucket continues, if there is one.
     pub(crate) history: Option<String>,
@@ -147,6 +147,12 @@ impl<'a> Succession<'a> {
             );
             return Err(Error::new(ErrorKind::Corrupt, text));
         }
+        // Addresses are not unique, but only another cluster can have made a snapshot since the restore.
+        if let Some((newest, origin)) = origins().next()
+            && succession.restore.as_ref().is_some_and(|restore| newest.time_ms() > restore.time_ms)
+        {
+            return Err(succession.other_cluster(origin));
+        }
         match (own, other) {
             // If two buckets have snapshots, the backup belongs to the one with the older history.
             (Some(own), Some((_, other))) if succession.restore.is_none() => {
@@ -155,16 +161,15 @@ impl<'a> Succession<'a> {
                 }
                 succession.continue_history(Some(own), &snapshots).await?;
             }
-            (_, Some((newest, other))) => {
-                // A restored clone may have preceded the first snapshot that has this bucket's origin.
+            (_, Some((_, other))) => {
+                // A clone may have preceded the first snapshot that has this bucket's origin.
                 let mut unclaimed = snapshots.clone();
                 unclaimed.retain(|of| of.origin.is_none() && !other.includes(of));
                 let is_original = succession.restore.is_none()
-                    && other.restored_ms.is_some()
                     && succession.adopt(&Vec::from_iter(unclaimed.first())).await?.is_some();
                 match is_original {
                     true => succession.continue_history(None, &unclaimed).await?,
-                    false => succession.take_over(newest, other, &snapshots).await?,
+                    false => succession.take_over(other, &snapshots).await?,
                 }
             }
             (own, None) => succession.continue_history(own, &snapshots).await?,
@@ -180,7 +185,7 @@ impl<'a> Succession<'a> {
     ) -> Result<()> {
         let own = snapshots.iter().filter(|of| origin.is_none_or(|origin| origin.includes(of)));
         let own: Vec<&SnapshotInfo> = own.collect();
-        self.set_predecessors(own.iter().copied(), snapshots);
+        self.predecessors = own.iter().copied().cloned().collect();
         let (lost, _) = self.compare_all().await?;
         self.check(&lost)?;
         self.history = match own.first().map(|newest| &newest.origin) {
@@ -191,42 +196,36 @@ impl<'a> Succession<'a> {
         Ok(())
     }
 
-    /// Checks a bucket that replaces the bucket of `newest`, which is the snapshot with `origin`.
-    async fn take_over(
-        &mut self,
-        newest: &SnapshotInfo,
-        origin: &Origin,
-        snapshots: &[SnapshotInfo],
-    ) -> Result<()> {
+    /// Checks a bucket that replaces the bucket of `origin`, which has made the newest snapshot.
+    async fn take_over(&mut self, origin: &Origin, snapshots: &[SnapshotInfo]) -> Result<()> {
         let since_ms = self.restore.as_ref().map(|restore| restore.time_ms);
         let is_clone = match self.roles.use_of(&origin.bucket, since_ms).await {
             BucketUse::Running => true,
-            BucketUse::Stopped if since_ms.is_none() => true,
-            _ => since_ms.is_some_and(|since_ms| newest.time_ms() > since_ms),
+            BucketUse::Stopped => since_ms.is_none(),
+            BucketUse::Unknown => since_ms.is_none() && !self.has_markers(origin).await?,
+            BucketUse::Gone => false,
         };
         if is_clone {
             return Err(self.other_cluster(origin));
         }
-        self.set_predecessors(snapshots.iter().filter(|of| origin.includes(of)), snapshots);
+        self.predecessors = snapshots.iter().filter(|of| origin.includes(of)).cloned().collect();
         let (lost, is_related) = self.compare_all().await?;
-        match is_related || self.restored_snapshot(snapshots).is_some() {
+        let restored = self.restore.as_ref().and_then(|restore| restore.snapshot.as_ref());
+        match is_related || snapshots.iter().any(|of| Some(&of.id.to_string()) == restored) {
             true => self.check(&lost),
             false => Err(self.other_cluster(origin)),
         }
     }
 
-    fn restored_snapshot<'b>(&self, snapshots: &'b [SnapshotInfo]) -> Option<&'b SnapshotInfo> {
-        let id = self.restore.as_ref()?.snapshot.as_ref()?;
-        snapshots.iter().find(|snapshot| snapshot.id.to_string() == *id)
-    }
-
-    fn set_predecessors<'b>(
-        &mut self,
-        history: impl Iterator<Item = &'b SnapshotInfo>,
-        all: &'b [SnapshotInfo],
-    ) {
-        self.predecessors =
-            self.restored_snapshot(all).into_iter().chain(history).cloned().collect();
+    /// Returns whether the bucket has the markers of `origin`, as it does under another name.
+    async fn has_markers(&self, origin: &Origin) -> Result<bool> {
+        for (tenant, &marker_ms) in &origin.markers {
+            let Ok(tenant) = TenantId::new(tenant) else { return Ok(false) };
+            if self.source.marker_ms(&tenant).await? != Some(marker_ms) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// Returns the start of the history among the `snapshots`, whose newest ones have no origin.
@@ -332,14 +331,19 @@ impl<'a> Succession<'a> {
         });
         let reported: TimeRanges = reported.map(|period| period.range).collect();
         let lost = comparison.lost_periods(damaged, &reported).await?;
-        let is_restored = comparison.change == CatalogChange::Restore;
-        let loss = |period| Loss { period, snapshot: snapshot.id, is_restored };
+        let blocks = current.contents.blocks.iter().filter(|block| block.is_loss_acknowledged);
+        let acknowledged: TimeRanges = blocks.map(|block| block.range).collect();
+        let loss = |period: MissingPeriod| {
+            let is_accepted = comparison.change == CatalogChange::Restore
+                || TimeRanges::from(period.range).without(&acknowledged).is_empty();
+            Loss { period, snapshot: snapshot.id, is_accepted }
+        };
         Ok(periods(tenant, &lost).into_iter().map(loss).collect())
     }
 
-    /// Fails unless an operator has accepted all `losses`, with a restore or with a flag.
+    /// Fails unless an operator has accepted all `losses`, with a flag or earlier.
     pub(crate) fn check(&self, losses: &[Loss]) -> Result<()> {
-        let refused = losses.iter().find(|loss| !loss.is_restored && !self.accepts_losses);
+        let refused = losses.iter().find(|loss| !loss.is_accepted && !self.accepts_losses);
         let Some(Loss { period, snapshot, .. }) = refused else { return Ok(()) };
         let tenant = period.tenant.as_ref().map_or("", TenantId::as_str);
         let [start, end] = [period.range.start.saturating_add(1), period.range.end]
@@ -354,10 +358,9 @@ impl<'a> Succession<'a> {
 
     fn other_cluster(&self, origin: &Origin) -> Error {
         let text = format!(
-            "{} has the snapshots of another cluster, whose bucket is {} and not {}; check the bucket's URL; {START_ANEW}",
+            "{} has the snapshots of another cluster, whose bucket is {}; check the bucket's URL; {START_ANEW}",
             self.backup.url(),
-            origin.bucket,
-            self.source.bucket().address()
+            origin.bucket
         );
         Error::new(ErrorKind::Conflict, text)
     }
@@ -367,6 +370,6 @@ impl<'a> Succession<'a> {
 pub(crate) struct Loss {
     pub(crate) period: MissingPeriod,
     snapshot: Ulid,
-    /// Whether a restore has left the period out.
-    is_restored: bool,
+    /// Whether a restore has left the period out, or an operator has acknowledged its quarantine.
+    is_accepted: bool,
 }

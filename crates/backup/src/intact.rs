@@ -6,10 +6,13 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::Hasher;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use ulid::Ulid;
 use varve_block::BlockEntry;
+use varve_bucket::ObjectInfo;
 use varve_model::{Error, TenantId};
 use xxhash_rust::xxh3::Xxh3;
 
@@ -95,18 +98,27 @@ impl<'a> Copies<'a> {
 impl BlockStore {
     async fn revisions(&self, tenant: &TenantId) -> Result<HashMap<Ulid, u64>> {
         let objects = self.bucket.list(&self.blocks_dir(tenant)).await?;
+        let root = PathBuf::from(self.bucket.address().url);
         let blocks = objects.chunk_by(|a, b| a.path.parent() == b.path.parent());
         let revisions = blocks.filter_map(|files| {
             let mut hasher = Xxh3::new();
             for file in files {
                 hasher.write(file.path.as_str().as_bytes());
-                let numbers = [file.size, file.modified_ms.cast_unsigned(), file.tag];
+                let tag = local_tag(&root, file).unwrap_or(file.tag);
+                let numbers = [file.size, file.modified_ms.cast_unsigned(), tag];
                 numbers.iter().for_each(|number| hasher.write(&number.to_le_bytes()));
             }
             Some((files.first()?.path.parent()?.file_name().parse().ok()?, hasher.finish()))
         });
         Ok(revisions.collect())
     }
+}
+
+/// Returns the status change time of a file, if `root` is a directory. A directory has no entity tags,
+/// and copying tools preserve the modification time.
+fn local_tag(root: &Path, file: &ObjectInfo) -> Option<u64> {
+    let metadata = root.is_absolute().then(|| root.join(file.path.as_str()).metadata())?.ok()?;
+    Some((metadata.ctime() << 30 | metadata.ctime_nsec()).cast_unsigned())
 }
 
 impl Backup {

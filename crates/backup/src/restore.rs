@@ -253,6 +253,7 @@ impl Restore {
                 damaged.retain(|other| other.id != block.id || block.quarantine_reason.is_none());
                 continue;
             }
+            block.is_loss_acknowledged = false;
             // Rollups that were built during a quarantine lack the block's samples.
             if block.quarantine_reason.take().is_some()
                 && !std::mem::take(&mut block.missing_rollups).is_empty()

@@ -46,8 +46,10 @@ pub enum BucketUse {
     Running,
     /// The bucket has tenants, but no running cluster was found.
     Stopped,
-    /// The bucket is empty or unreachable.
+    /// The bucket has no tenants.
     Gone,
+    /// The bucket is inaccessible.
+    Unknown,
 }
 
 /// Interprets the objects that the roles store in a bucket.

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use varve_runtime::{Clock, SystemClock};
 use varve_testkit::servers;
 use varve_tests::client::Client;
 use varve_tests::files::files;
@@ -383,11 +384,12 @@ fn schedule_survives_an_upgrade_and_damage_but_not_an_emptied_bucket() {
     let run = |args: &str| shell(dir, &format!("varve backup {args} --config-file varve.yaml"));
     let scheduled = "backup --ship --keep-last 1";
     write(&varve, "m", days_ago(9));
+    write(&varve, "m", SystemClock.now_ms());
     run("backup --ship").expect("back up");
     downgrade_summaries(&dir.join("backup"));
     assert_contains(&run(scheduled).expect("back up after the upgrade"), "kept 1 snapshots");
 
-    // The store does not report this damage as a change.
+    // The damage keeps the size and the modification time.
     let copies = dir.join("backup/__backup/tenants");
     let file = files(&copies).into_iter().find(|file| file.ends_with("samples.parquet"));
     let file = file.expect("find a copy");
@@ -395,12 +397,14 @@ fn schedule_survives_an_upgrade_and_damage_but_not_an_emptied_bucket() {
     fs::write(&file, vec![0; metadata.len() as usize]).expect("damage the copy");
     let modified = metadata.modified().expect("read the modification time");
     fs::File::open(&file).and_then(|file| file.set_modified(modified)).expect("date the copy back");
-    assert_contains(&run("verify backup").expect_err("the copy is damaged"), "1 of 1 blocks");
-    varve.terminate();
+    assert_contains(&run("verify backup").expect_err("the copy is damaged"), "1 of 2 blocks");
+    varve.kill();
     let unshipped = run(scheduled).expect_err("no ingester runs");
     assert_contains(&unshipped, "created snapshot");
     assert_contains(&unshipped, "failed to ship");
     run("verify backup").expect("verify the new copy");
+    let restore = shell(dir, "varve restore backup --tenant t --config-file varve.yaml");
+    assert_contains(&restore.expect_err("no ingester runs"), "could replace unshipped samples");
 
     delete_dir(&path);
     delete_dir(&varve.data_dir());

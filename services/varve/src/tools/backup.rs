@@ -244,7 +244,7 @@ impl StoredRoles<'_> {
             other => other == provider(&own.url) && address.server == own.server,
         };
         if !is_accessible {
-            return Ok(BucketUse::Gone);
+            return Ok(BucketUse::Unknown);
         }
         let client = config.bucket_client().for_second_bucket(&config.bucket_url());
         let bucket = Bucket::open(&address.url, &client, &Registry::new())?;
@@ -276,7 +276,7 @@ impl Roles for StoredRoles<'_> {
 
     async fn use_of(&self, bucket: &BucketAddress, since_ms: Option<i64>) -> BucketUse {
         let examined = timeout(OTHER_BUCKET_TIMEOUT, self.examine(bucket, since_ms)).await;
-        examined.ok().and_then(Result::ok).unwrap_or(BucketUse::Gone)
+        examined.ok().and_then(Result::ok).unwrap_or(BucketUse::Unknown)
     }
 
     async fn coverage(&self, bucket: &Bucket) -> Result<Coverage, Error> {

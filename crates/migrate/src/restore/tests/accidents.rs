@@ -32,6 +32,7 @@ enum Event {
     LostCatalog,
     LongPause,
     Restore,
+    EarlierRestore,
     DamagedCopy,
     Clone,
 }
@@ -96,6 +97,7 @@ pub(super) async fn backup_after_event(mut history: History, backups: &Backups, 
         LostCatalog,
         LongPause,
         Restore,
+        EarlierRestore,
         DamagedCopy,
         Clone,
     ];
@@ -124,6 +126,9 @@ pub(super) async fn backup_after_event(mut history: History, backups: &Backups, 
         Restore => {
             delete_dir(&changed.store, "anonymous").await;
             schedule.restore(site, snapshot, &source(&changed)).await;
+        }
+        EarlierRestore => {
+            return earlier_restore_keeps_later_samples(&schedule, history, snapshot, rng).await;
         }
         DamagedCopy => return damaged_copy_is_replaced(&schedule, site, rng).await,
         Clone => return clone_prunes_no_snapshot_of_the_original(&schedule, site, snapshot).await,
@@ -160,6 +165,24 @@ pub(super) async fn backup_after_event(mut history: History, backups: &Backups, 
             assert_eq!(schedule.ids(site).await, [snapshot, id], "{event:?}");
         }
     }
+}
+
+async fn earlier_restore_keeps_later_samples(
+    schedule: &Schedule,
+    mut history: History,
+    snapshot: Ulid,
+    rng: &mut StdRng,
+) {
+    let saved = history.current().clone();
+    history.write(rng).await;
+    let (site, progress) = (&history.site, Progress::default());
+    let later = schedule.backup(site).create(&source(site), &ShippingRoles, false, &progress).await;
+    let restored = site.with_store(InMemory::new());
+    restored.advance(1000);
+    schedule.restore(&restored, snapshot, &source(&restored)).await;
+    schedule.run(&restored, &source(&restored), false).await.unwrap();
+    let is_kept = schedule.ids(site).await.contains(&later.unwrap().id);
+    assert!(is_kept || history.current().difference(&saved).all(|of| site.may_expire(of)));
 }
 
 async fn damaged_copy_is_replaced(schedule: &Schedule, site: &Site, rng: &mut StdRng) {

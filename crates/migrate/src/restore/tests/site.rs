@@ -63,7 +63,7 @@ impl Roles for ShippingRoles {
     }
 
     async fn use_of(&self, _: &BucketAddress, _: Option<i64>) -> BucketUse {
-        BucketUse::Gone
+        BucketUse::Unknown
     }
 
     async fn coverage(&self, _: &Bucket) -> Result<Coverage, Error> {
