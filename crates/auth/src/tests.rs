@@ -23,7 +23,8 @@ pub(crate) async fn authenticate(
     value: &str,
 ) -> Result<String, ErrorKind> {
     let mut headers = HeaderMap::new();
-    headers.insert(http::HeaderName::from_bytes(name.as_bytes()).unwrap(), value.parse().unwrap());
+    let value = http::HeaderValue::from_bytes(value.as_bytes()).unwrap();
+    headers.insert(http::HeaderName::from_bytes(name.as_bytes()).unwrap(), value);
     let identity = authenticator.identify(&headers).await;
     identity.map(|identity| identity.name.clone()).map_err(|e: Error| e.kind)
 }

@@ -70,7 +70,11 @@ async fn only_direct_loopback_clients_control_the_cluster() {
         ("127.0.0.1", ("host", "varve.example.org")),
         ("127.0.0.1", ("host", "192.0.2.1:9009")),
     ] {
-        assert_eq!(denied_paths(&router, client).await, CONTROL_PATHS.into(), "{client:?}");
+        assert_eq!(
+            denied_paths(&router, client).await,
+            BTreeSet::from(CONTROL_PATHS),
+            "{client:?}"
+        );
         for prefix in ["/prometheus", "/tenant/a", "/tenant/a/prometheus"] {
             let uri = format!("{prefix}/api/v1/admin/compact");
             assert!(is_denied(&router, client, &Method::POST, &uri).await, "{client:?} {uri}");
