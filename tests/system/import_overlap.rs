@@ -441,9 +441,9 @@ fn another_source_with_the_same_labels_and_period_is_refused() {
     std::fs::remove_dir_all(&fixture.source).expect("remove the source");
     write(0, &[]);
     fixture.varve.compact(&[("force", "true")]);
-    assert!(
-        refuses(&[]) && !refuses(&["--external-label=site=d"]) && !refuses(&["--tenant=other"])
-    );
+    assert!(refuses(&[]) && !refuses(&["--tenant=other"]));
+    // The first import has no external labels, so it could be the same server.
+    assert!(!refuses(&["--external-label=site=d", "--allow-separate-series"]));
     assert!(!refuses(&["--allow-merged-sources"]));
     // The replica label shows whether the source is the other server of the pair.
     assert!(refuses(&["--external-label=prometheus_replica=0"]));

@@ -337,9 +337,8 @@ fn second_tenant_for_one_destination_is_refused_until_the_undo() {
     };
     let first = fixture.import(&source, &["--tenant=a", "--destination-tenant=b"]);
     assert!(!refuses(&["--tenant=a", "--destination-tenant=b"]));
-    let parent =
-        ["--tenant=source", "--select={tenant_id='a'}", "--destination-tenant=b", "--dry-run"];
-    fixture.import(fixture.dir.path(), &parent);
+    let parent = ["--tenant=source", "--select={tenant_id='a'}", "--destination-tenant=b"];
+    assert!(!fixture.refusals(fixture.dir.path(), &parent).contains("another source tenant"));
     assert!(refuses(&["--tenant=b"]) && refuses(&[]));
     assert!(fixture.run("undo-import", Path::new(import_id(&first)), &[], "").ok);
     assert!(!refuses(&[]));
@@ -388,10 +387,9 @@ fn plan_that_merges_clusters_or_omits_a_period_is_refused() {
 
     let skip = ["--skip-block", invalid.as_str()];
     fixture.import(&source, &[label, skip, ["--select", "{cluster=''}"]].concat());
-    fixture.import(
-        &source,
-        &[skip, ["--select", "{cluster='b'}"], ["--match", "node_load1"]].concat(),
-    );
+    // The blocks of both clusters are copies of one block.
+    let second = ["--select={cluster='b'}", "--match=node_load1", "--allow-separate-series"];
+    fixture.import(&source, &[&skip[..], &second].concat());
     let varve = fixture.varve();
     let count = |query| graph(&varve, "anonymous", query, HOUR).0[0];
     assert_eq!(count("count(count by (cluster) (node_load1))"), 2.0);

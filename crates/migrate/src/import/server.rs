@@ -8,6 +8,7 @@ use serde_json::Value;
 use varve_federation::ExternalLabels;
 use varve_model::{
     DAY_MS, Labels, METRIC_NAME, MatchOp, Matcher, Series, TenantId, TimeRange, WINDOW_MS,
+    with_causes,
 };
 use varve_relabel::{Rule, relabel};
 use varve_tsdb::block::{BlockError, BlockMeta, BlockSeries, Compaction};
@@ -60,10 +61,10 @@ impl Server {
         }
         let victoria = VictoriaMetrics::detect(&endpoint).await?;
         let yaml = match victoria {
-            Some(_) => Some(String::new()),
+            Some(_) => Ok(String::new()),
             None => status(&endpoint, "config", "yaml").await,
         };
-        let external = yaml.as_deref().and_then(|yaml| ExternalLabels::from_config(yaml).ok());
+        let external = yaml.as_deref().ok().and_then(|yaml| ExternalLabels::from_config(yaml).ok());
         let relabeling = relabeling(&endpoint, yaml, options).await;
         let external_labels = external.map(|external| {
             // The rules can change the external labels.
@@ -184,30 +185,40 @@ impl Server {
     }
 }
 
-/// Returns a field of the route `status/{route}`. A proxy may not forward the request.
-async fn status(endpoint: &Endpoint, route: &str, field: &str) -> Option<String> {
+/// Returns a field of the route `status/{route}`, or the cause of the failure. A proxy may not forward
+/// the request.
+async fn status(endpoint: &Endpoint, route: &str, field: &str) -> Result<String, String> {
     let request = endpoint.client.get(endpoint.api(&format!("status/{route}")));
-    let response: Value = request.timeout(CONFIG_TIMEOUT).send().await.ok()?.json().await.ok()?;
-    response["data"][field].as_str().map(str::to_owned)
+    let response = request.timeout(CONFIG_TIMEOUT).send().await;
+    let response = response.map_err(|error| with_causes(&error.without_url()))?;
+    let status = response.status();
+    let body: Value = response.json().await.unwrap_or_default();
+    let text = body["data"][field].as_str().map(str::to_owned);
+    text.ok_or_else(|| format!("the server returned {status}"))
 }
 
 /// Returns the name and the rules of each `remote_write` entry in `yaml` that applies.
 async fn relabeling(
     endpoint: &Endpoint,
-    yaml: Option<String>,
+    yaml: Result<String, String>,
     options: &ImportOptions,
 ) -> Result<Vec<(String, Vec<Rule>)>, String> {
     if matches!(options.remote_write, RemoteWriteChoice::Ignored) {
         return Ok(Vec::new());
     }
-    let Some(yaml) = yaml else {
+    let yaml = match yaml {
+        Ok(yaml) => yaml,
         // Varve and Mimir report their name, and do not send samples.
-        return status(endpoint, "buildinfo", "application").await.map(|_| Vec::new()).ok_or_else(|| {
-            "failed to read the remote_write entries from /api/v1/status/config, so the import could \
-             add series that the server does not send. Allow that request, or pass \
-             --ignore-remote-write"
-                .to_owned()
-        });
+        Err(_) if status(endpoint, "buildinfo", "application").await.is_ok() => {
+            return Ok(Vec::new());
+        }
+        Err(cause) => {
+            return Err(format!(
+                "failed to read the remote_write entries from /api/v1/status/config: {cause}. The \
+                 import could add series that the server does not send. Allow that request, or pass \
+                 --ignore-remote-write"
+            ));
+        }
     };
     let tenant = options.destination_tenant.as_ref().or(options.tenant.as_ref());
     let tenant = tenant.cloned().unwrap_or_else(TenantId::anonymous);
