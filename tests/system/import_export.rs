@@ -320,7 +320,9 @@ fn import_handles_replicas_tenants_and_downsampled_blocks() {
     let want = dumped_samples(&blocks, "thanos-raw", &[("cluster", "eu1")]);
     assert_same_samples("two replicas", &read_tenant("team-a"), &want);
     let counter = r#"__name__="http_requests_total",cluster="eu1",instance="web-1","#;
-    assert!(read_tenant("team-b").contains_key(counter));
+    // The tenant has only rollups.
+    let partial = read(&varve.url("/tenant/team-b/api/v1/read?partial_response=true"));
+    assert!(partial.contains_key(counter));
 }
 
 #[test]
