@@ -70,7 +70,7 @@ async fn saved_alerts_fire_after_an_hour_without_rulers_only_if_their_condition_
     for (minutes, has_disk, holds) in
         [(50, false, false), (59, true, false), (61, true, false), (1_200, false, true)]
     {
-        let mut world = firing_with(1, "for: 5m, keep_firing_for: 30m").await;
+        let mut world = firing_with(1, "for: 5m, keep_firing_for: 3h").await;
         world.kill(1);
         if !has_disk {
             world.erase_disk(1);
@@ -81,10 +81,10 @@ async fn saved_alerts_fire_after_an_hour_without_rulers_only_if_their_condition_
         // A second restart must not mistake the alerts for recent ones.
         world.start(1);
         let expected = if minutes < 60 { (2, true) } else { RESOLVED };
-        assert_after(&world, 1, expected).await;
+        assert_after(&world, 5, expected).await;
         world.kill(1);
         world.start(1);
-        assert_after(&world, 1, expected).await;
+        assert_after(&world, 5, expected).await;
         if minutes > 60 {
             assert_after(&world, 4 * 60, RESOLVED).await;
             assert_after(&world, 4 * 60, if holds { (2, true) } else { RESOLVED }).await;

@@ -179,7 +179,7 @@ fn gap_is_reported_once_its_backlog_stops_and_until_it_is_filled_dismissed_or_ol
 fn period_that_a_restore_has_lost_is_a_gap_until_it_is_repaired() {
     for seed in 0..40 {
         let random = &mut StdRng::seed_from_u64(seed);
-        let mut minute = |range| random.random_range::<i64, _>(range) * MINUTE;
+        let mut minute = |range: std::ops::Range<i64>| random.random_range(range) * MINUTE;
         // The stored samples end before the last search, and the sender returns after the restore.
         let (end_ms, searched_ms) = (minute(30..90), minute(100..130));
         let (restored_ms, returned_ms) = (minute(130..160), minute(160..220));
