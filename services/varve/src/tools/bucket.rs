@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 use varve_bucket::Bucket;
 use varve_cluster::BucketCoverage;
 use varve_compactor::{Restored, SkippedDelay, restore_expired, skip_retention_delay};
+use varve_config::Config;
 use varve_migrate::commands::{self, Context};
 use varve_model::shell::quote;
 use varve_model::{TenantId, TimeRange};
