@@ -53,7 +53,8 @@ mod tests {
 
     #[test]
     fn period_is_sent_once_unless_samples_were_refused_and_its_gap_remains() {
-        let listed = |gaps: &[(i64, i64)]| Gaps { checked_ms: 100, gaps: gaps.to_vec() };
+        let listed =
+            |gaps: &[(i64, i64)]| Gaps { tenant: None, checked_ms: 100, gaps: gaps.to_vec() };
         let (mut backlog, now) = (Backlog::default(), Instant::now());
         let mut send_all = |gaps: &[&[(i64, i64)]], now| {
             gaps.iter().for_each(|gaps| backlog.add(&listed(gaps), now));

@@ -31,7 +31,7 @@ pub(super) struct Gaps {
     pub(super) checked_ms: i64,
     pub(super) gaps: Vec<(i64, i64)>,
     /// The tenant of the sender. Release 0.3.0 does not report it.
-    tenant: Option<String>,
+    pub(super) tenant: Option<String>,
 }
 
 #[derive(Deserialize)]
