@@ -132,7 +132,7 @@ impl Creation<'_> {
             // The bucket may have lost samples since it was examined.
             let losses = succession.losses(&saved, &current, &damaged).await?;
             succession.check(&losses)?;
-            history.take_if(|_| !losses.is_empty());
+            history.take_if(|_| !losses.is_empty() || succession.is_unproven.get());
             let TenantCatalog { mut contents, marker_ms, .. } = current;
             let omitted = contents.omit_blocks(|id| damaged.contains(&id));
             let lost = losses.iter().map(|loss| loss.period.range).collect();

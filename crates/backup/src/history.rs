@@ -4,6 +4,7 @@
 //! predecessor by accident. Pruning stays within the newest history. A bucket that has lost samples
 //! is refused, and so is a clone. An accepted loss and a move to another bucket start a new history.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::{Deserialize, Serialize};
@@ -102,6 +103,8 @@ pub(crate) struct Succession<'a> {
     predecessors: Vec<SnapshotInfo>,
     /// The ID of the first snapshot of the history that the bucket continues, if there is one.
     pub(crate) history: Option<String>,
+    /// Whether a comparison since the examination could not rule out a loss, which ends the history.
+    pub(crate) is_unproven: Cell<bool>,
 }
 
 impl<'a> Succession<'a> {
@@ -139,6 +142,7 @@ impl<'a> Succession<'a> {
             restore,
             predecessors: Vec::new(),
             history: None,
+            is_unproven: Cell::new(false),
         };
         if succession.coverage.missing.contains(&UNFINISHED) && !accepts_losses {
             let text = format!(
@@ -174,6 +178,7 @@ impl<'a> Succession<'a> {
             }
             (own, None) => succession.continue_history(own, &snapshots).await?,
         }
+        succession.is_unproven.set(false);
         Ok(succession)
     }
 
@@ -306,7 +311,16 @@ impl<'a> Succession<'a> {
         };
         let Self { backup, source, roles, .. } = *self;
         let (tenant, saved, current) = (current.tenant, &saved.contents, &current.contents);
-        Comparison { backup, source, roles, tenant, saved, current, change }
+        Comparison {
+            backup,
+            source,
+            roles,
+            tenant,
+            saved,
+            current,
+            change,
+            is_unproven: &self.is_unproven,
+        }
     }
 
     /// Returns whether a catalog derives from a restore that no snapshot follows.

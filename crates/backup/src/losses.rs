@@ -5,6 +5,7 @@
 //! time, and after a rebuild or a restore, only a deletion, an undone import or the retention
 //! settings account for a removed block. Nothing accounts for it if the catalog has started anew.
 
+use std::cell::Cell;
 use std::collections::HashSet;
 use std::future::ready;
 use std::sync::Arc;
@@ -43,6 +44,8 @@ pub(crate) struct Comparison<'a> {
     pub(crate) saved: &'a CatalogContents,
     pub(crate) current: &'a CatalogContents,
     pub(crate) change: CatalogChange,
+    /// Set if the catalog no longer shows whether rollups have replaced a saved block.
+    pub(crate) is_unproven: &'a Cell<bool>,
 }
 
 impl Comparison<'_> {
@@ -130,7 +133,16 @@ impl Comparison<'_> {
         let mut lost = Vec::new();
         for block in removed {
             let is_rolled_up = match block.resolution {
-                0 => Some(block.max_time) <= current.raw_horizon,
+                0 if Some(block.max_time) > current.raw_horizon => false,
+                // After a rollback, the horizon also passes blocks that no rollup includes.
+                0 if self.change == CatalogChange::Commits => {
+                    let elapsed_ms = current.created_ms - saved.created_ms;
+                    let may_have_forgotten =
+                        elapsed_ms >= source.config().commit_dedup_window.as_ms();
+                    self.is_unproven.set(self.is_unproven.get() || may_have_forgotten);
+                    may_have_forgotten
+                }
+                0 => true,
                 _ => {
                     let rest = TimeRanges::from(saved.needed_period(block)).without(&rolled_up);
                     block.is_derived_rollup() && rest.is_empty()
