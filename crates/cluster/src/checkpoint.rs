@@ -81,7 +81,7 @@ impl Member {
             "the data directory was restored from a backup, removing its replicas from their \
              groups"
         );
-        while let Err(error) = self.remove_own_replicas(own, local_ms).await? {
+        while let Err(error) = self.remove_own_replicas(own, newest_ms).await? {
             self.wait_for_bucket(&error);
             sleep(REPORT_INTERVAL).await;
         }
@@ -93,15 +93,21 @@ impl Member {
     }
 
     /// Removes this node's replicas from their groups in the cluster table, and adopts the new
-    /// table. The inner error is a bucket failure that can be retried.
+    /// table. The inner error is a bucket failure that can be retried. The node was last known to run
+    /// at the time `running_ms`.
     async fn remove_own_replicas(
         &self,
         own: u64,
-        backup_ms: i64,
+        running_ms: i64,
     ) -> Result<Result<(), Error>, ClusterError> {
+        // The record of the previous process shows whether it had fallen behind with shipping.
+        let shipped_ms = match self.recorded_bound().await {
+            Ok(bound) => bound.map_or(running_ms, |bound| bound.min(running_ms)),
+            Err(error) => return Ok(Err(error)),
+        };
         let now = self.clock.now_ms();
         let remove_restored_replicas =
-            |table: &mut Table| Ok(table.remove_restored_replicas(own, backup_ms, now));
+            |table: &mut Table| Ok(table.remove_restored_replicas(own, shipped_ms, now));
         if let Err(error) = self.change(remove_restored_replicas).await {
             return Ok(Err(error));
         }

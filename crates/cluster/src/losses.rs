@@ -125,8 +125,11 @@ impl Table {
         let others = others.iter().map(|summary| (summary.clone(), None));
         for (summary, loss) in of_nodes.map(|loss| (loss.to_string(), Some(loss))).chain(others) {
             if self.acknowledged_losses.iter().all(|loss| loss.summary != summary) {
-                self.acknowledged_losses
-                    .push(AcknowledgedLoss { summary, acknowledged_ms: now_ms, loss });
+                self.acknowledged_losses.push(AcknowledgedLoss {
+                    summary,
+                    acknowledged_ms: now_ms,
+                    loss,
+                });
             }
         }
         Ok(!nodes.is_empty() || self.acknowledged_losses.len() > count)

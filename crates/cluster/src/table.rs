@@ -383,7 +383,7 @@ impl Table {
 
     /// Records a possible loss for each unshipped group for which `of` returns true, and of which a
     /// majority is gone without `node`. Call this before the node is removed from the groups.
-    /// The node still has the samples that it accepted up to `kept_ms`, which is 0 if it has none.
+    /// The samples that the node accepted up to `kept_ms` are safe. That time is 0 if it is unknown.
     fn record_loss(
         &mut self,
         node: u64,
@@ -432,17 +432,18 @@ impl Table {
     ///
     /// The node stays in the cluster and keeps the partitions for which it has the only replica.
     /// A possible loss is recorded for those partitions, and for groups of which a majority is gone.
-    /// Its start is unknown, because late samples may have been written after the time `backup_ms`.
+    /// Its start is unknown, because late samples may have been written after the time `shipped_ms`,
+    /// up to which the node has shipped.
     pub(crate) fn remove_restored_replicas(
         &mut self,
         node: u64,
-        backup_ms: i64,
+        shipped_ms: i64,
         now_ms: i64,
     ) -> bool {
         if !self.groups().any(|(_, group)| group.iter().any(|replica| replica.node == node)) {
             return false;
         }
-        self.record_loss(node, |_| true, (i64::MIN, now_ms), backup_ms);
+        self.record_loss(node, |_| true, (i64::MIN, now_ms), shipped_ms);
         self.remove_from_groups(node, |group| group.len() > 1);
         true
     }

@@ -101,6 +101,12 @@ impl Member {
         self.write_record(UnshippedRecord { written_ms, oldest_ms: None, stopped_empty }).await
     }
 
+    /// Returns the lower bound in this node's record, if the bucket has a valid record.
+    pub(crate) async fn recorded_bound(&self) -> Result<Option<i64>, Error> {
+        let record = read_record_of(&*self.store, &self.info.data_dir_id).await?;
+        Ok(record.map(|record| record.bound()))
+    }
+
     async fn write_record(&self, record: UnshippedRecord) -> Result<(), Error> {
         let bytes = serde_json::to_vec(&record);
         let bytes = bytes.map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))?;
@@ -163,6 +169,13 @@ pub(crate) async fn read_record(
     store: &(dyn TableStore + 'static),
     node: &Node,
 ) -> Result<Option<UnshippedRecord>, Error> {
-    let record = store.note(&record_name(&node.info.data_dir_id)).await?;
+    read_record_of(store, &node.info.data_dir_id).await
+}
+
+async fn read_record_of(
+    store: &(dyn TableStore + 'static),
+    data_dir_id: &str,
+) -> Result<Option<UnshippedRecord>, Error> {
+    let record = store.note(&record_name(data_dir_id)).await?;
     Ok(record.and_then(|record| serde_json::from_slice(&record).ok()))
 }

@@ -10,8 +10,13 @@ const ALL: &str = "*";
 impl ClusterConfig {
     /// Returns whether the series that the cluster returns are independent of the request's tenant.
     fn ignores_tenant(&self) -> bool {
-        let has_header = self.headers.keys().any(|name| name.eq_ignore_ascii_case(TENANT_HEADER));
-        self.kind != Kind::Varve || self.tenant.is_some() || has_header
+        let names_tenant = |name: &String| {
+            [TENANT_HEADER, "THANOS-TENANT"].iter().any(|header| name.eq_ignore_ascii_case(header))
+        };
+        self.kind != Kind::Varve
+            || self.tenant.is_some()
+            || self.headers.keys().any(names_tenant)
+            || self.url.contains("/tenant/")
     }
 
     /// Returns whether `tenant` reads the cluster. `has_users` is true if authentication is enabled.

@@ -23,6 +23,7 @@ fn check_and_run_reject_the_same_settings_before_the_server_starts() {
             "ruler.alerting: failed to read /missing/token",
         ),
         ("compactor: {max_bucket_size: 500000}", "max_bucket_size: invalid size"),
+        ("compactor: {max_bucket_size: 20270108}", "max_bucket_size: invalid size"),
         ("limits: {inline: {tenants: {'team-*': {retention: 1y}}}}", "not a pattern"),
         ("federation: {replica_labels: ['a,b']}", "federation.replica_labels"),
         ("bucket: {url: 'ftp://a'}", "scheme \"ftp\" is not one of"),

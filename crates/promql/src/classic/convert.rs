@@ -90,7 +90,7 @@ impl Conversion {
             }
             if layout.replace(&h.custom_bounds) != Some(&h.custom_bounds) {
                 targets.clear();
-                for (value, bound) in self.selected_bounds(h) {
+                for (value, bound) in self.selected_bounds(h, cancel)? {
                     let column = *indexes.entry(bound.clone()).or_insert(columns.len());
                     if column == columns.len() {
                         reserved.grow(SERIES_BYTES)?;
@@ -109,15 +109,23 @@ impl Conversion {
     }
 
     /// Returns the `le` values that the selector matches, with their indexes in [`Self::values`].
-    fn selected_bounds(&self, h: &Histogram) -> Vec<(usize, String)> {
+    fn selected_bounds(
+        &self,
+        h: &Histogram,
+        cancel: &Cancel,
+    ) -> Result<Vec<(usize, String)>, Error> {
         if self.component != Component::Buckets {
-            return vec![(0, String::new())];
+            return Ok(vec![(0, String::new())]);
         }
         let bounds = h.custom_bounds.iter().copied().chain([f64::INFINITY]).map(open_metrics);
-        bounds
-            .enumerate()
-            .filter(|(_, le)| self.bound_matchers.iter().all(|m| m.matches(le)))
-            .collect()
+        let mut selected = Vec::new();
+        for (index, le) in bounds.enumerate() {
+            let text = le.as_str();
+            if varve_model::Matcher::try_all(&self.bound_matchers, |_| text, |_| cancel.check())? {
+                selected.push((index, le));
+            }
+        }
+        Ok(selected)
     }
 
     /// Returns the value of each classic series for one histogram.

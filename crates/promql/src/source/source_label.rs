@@ -101,8 +101,15 @@ impl SourceSelector {
 
     /// Returns whether a returned series, with the source label added, passes the deferred
     /// matchers.
-    pub fn matches_deferred(&self, labels: &Labels) -> bool {
-        self.deferred.iter().all(|matcher| matcher.matches(labels.get(matcher.name())))
+    ///
+    /// # Errors
+    /// Fails soon after `interrupt` is triggered.
+    pub fn matches_deferred(
+        &self,
+        labels: &Labels,
+        interrupt: &varve_runtime::Interrupt,
+    ) -> Result<bool, varve_runtime::Interrupted> {
+        Matcher::try_all(&self.deferred, |name| labels.get(name), |_| interrupt.check())
     }
 }
 
@@ -145,8 +152,10 @@ mod tests {
         assert_eq!(rewritten.matchers.len(), 1);
         let seen = label.add(&labels(&[("region", "x")]));
         assert!(
-            rewritten.matches_deferred(&seen)
-                && !rewritten.matches_deferred(&label.add(&labels(&[("job", "a")])))
+            rewritten.matches_deferred(&seen, &Default::default()).unwrap()
+                && !rewritten
+                    .matches_deferred(&label.add(&labels(&[("job", "a")])), &Default::default())
+                    .unwrap()
         );
     }
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use futures::StreamExt;
 use futures::future::{BoxFuture, FutureExt, try_join_all};
 use futures::stream::{self, BoxStream};
-use varve_model::Error;
+use varve_model::{Error, ErrorKind};
+use varve_runtime::Interrupt;
 
 use super::{
     DecodedBatch, Estimate, SelectRequest, Selection, SeriesBatch, SeriesSource, SourceLabel,
@@ -44,8 +45,9 @@ impl SeriesSource for Union {
                 let label_batch = move |batch: Result<SeriesBatch, Error>| {
                     let (label, rewritten) = (label.clone(), Arc::clone(&rewritten));
                     Ok(SeriesBatch::lazy({
-                        let batch = batch?;
-                        move || add_label(batch.decode()?, &label, &rewritten)
+                        // The batch may be decoded on another thread than the query's.
+                        let (batch, interrupt) = (batch?, Interrupt::current());
+                        move || add_label(batch.decode()?, &label, &rewritten, &interrupt)
                     }))
                 };
                 batches.map(label_batch)
@@ -85,6 +87,7 @@ fn add_label(
     batch: DecodedBatch,
     label: &SourceLabel,
     rewritten: &SourceSelector,
+    interrupt: &Interrupt,
 ) -> Result<DecodedBatch, Error> {
     let DecodedBatch { mut series, mut windows, mut reserved } = batch;
     reserved.grow(series.iter().map(|one| one.labels.memory()).sum())?;
@@ -92,8 +95,9 @@ fn add_label(
         one.labels = label.add(&one.labels);
     }
     if !rewritten.deferred.is_empty() {
-        let keep: Vec<bool> =
-            series.iter().map(|one| rewritten.matches_deferred(&one.labels)).collect();
+        let keep = series.iter().map(|one| rewritten.matches_deferred(&one.labels, interrupt));
+        let keep: Result<Vec<bool>, _> = keep.collect();
+        let keep = keep.map_err(|error| Error::new(ErrorKind::Canceled, error.to_string()))?;
         (series, windows) = (filter_by(series, &keep), filter_by(windows, &keep));
     }
     Ok(DecodedBatch { series, windows, reserved })

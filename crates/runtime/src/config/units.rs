@@ -61,8 +61,8 @@ const SIZE_UNITS: [(&str, u64); 17] = [
 const MIN_PLAIN_SIZE: u64 = 32 << 10;
 /// Replaces [`MIN_PLAIN_SIZE`] for the size of one message or page.
 const MIN_PLAIN_MESSAGE_SIZE: u64 = 1_000;
-/// Replaces [`MIN_PLAIN_SIZE`] for the size of a bucket.
-const MIN_PLAIN_BUCKET_SIZE: u64 = 10_000_000;
+/// Replaces [`MIN_PLAIN_SIZE`] for the size of a bucket. It exceeds every date, such as 20270108.
+const MIN_PLAIN_BUCKET_SIZE: u64 = 100_000_000;
 
 impl HumanDuration {
     /// Creates a duration from whole seconds.
