@@ -1201,10 +1201,7 @@ paths:
           in: query
           description: "ID of a node whose disk was lost, or 0 for a restored bucket. Can be repeated."
           schema: {type: integer}
-        - name: "tenant"
-          in: query
-          description: "Tenant whose currently quarantined blocks are lost."
-          schema: {type: string}
+        - $ref: '#/components/parameters/lost_tenant'
       responses:
         '204': {description: "The change was recorded in the cluster table."}
         default: {$ref: '#/components/responses/Error'}
@@ -1530,6 +1527,11 @@ components:
       in: query
       description: "Compact all blocks of each day, even if compaction is not due."
       schema: {type: boolean}
+    lost_tenant:
+      name: "tenant"
+      in: query
+      description: "Tenant whose currently quarantined blocks are lost."
+      schema: {type: string}
     node:
       name: "node"
       in: query

@@ -45,7 +45,8 @@ fn write(varve: &Varve, samples: impl Iterator<Item = i64> + Clone) {
 
 fn get(varve: &Varve, path: &str, params: &[(&str, &str)]) -> Response {
     let request = http::client().get(varve.url(path)).query(params).header("X-Scope-OrgID", "t");
-    let response = http::send(request);
+    // A replaced node has lost its unshipped samples.
+    let response = http::send(request.query(&[("partial_response", "true")]));
     assert_eq!(response.status, 200, "{path}: {}", response.body);
     response
 }

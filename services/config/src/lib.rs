@@ -172,19 +172,12 @@ impl Config {
     /// Fails instead if that directory does not exist, because the data would silently go to a disk
     /// that may not be persistent.
     pub fn check_bucket_scheme(&self) -> Result<Option<String>, String> {
-        self.check_scheme("bucket.url (--bucket-url)", &self.bucket.url)
-    }
-
-    /// Applies [`Config::check_bucket_scheme`] to another `url`, which messages call `name`.
-    ///
-    /// # Errors
-    /// Fails if `url` looks like a bucket name, and no directory has that name.
-    pub fn check_scheme(&self, name: &str, url: &str) -> Result<Option<String>, String> {
+        let url = &self.bucket.url;
         if url.is_empty() || url.contains(":/") || url.starts_with(['/', '.']) {
             return Ok(None);
         }
         let message = self.variables.redact(&format!(
-            "{name} {url:?} has no scheme; use s3://{url}, gs://{url} or \
+            "bucket.url (--bucket-url) {url:?} has no scheme; use s3://{url}, gs://{url} or \
              az://{url} for object storage, or ./{url} for a local directory"
         ));
         if Path::new(url).exists() { Ok(Some(message)) } else { Err(message) }

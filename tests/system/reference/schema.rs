@@ -19,13 +19,15 @@ pub(super) fn derive(memory: ByteSize) -> Value {
     with_assumed_memory(memory, || generator.into_root_schema_for::<Config>()).to_value()
 }
 
-/// Returns the keys of a section with their schemas, in declaration order.
+/// Returns the keys of a section with their schemas, in declaration order. Keys that are not always
+/// serialized come last, because the schema does not record their position.
 pub(super) fn keys(section: &Value) -> Vec<(&str, &Value)> {
-    let names = elements(&section["required"]).iter().filter_map(Value::as_str);
-    let keys: Vec<_> = names.map(|name| (name, &section["properties"][name])).collect();
-    let count = section["properties"].as_object().map_or(0, |properties| properties.len());
-    assert_eq!(keys.len(), count, "a key is not always serialized: {section}");
-    keys
+    let required: Vec<_> =
+        elements(&section["required"]).iter().filter_map(Value::as_str).collect();
+    let all = section["properties"].as_object().into_iter().flatten();
+    let optional = all.map(|(name, _)| name.as_str()).filter(|name| !required.contains(name));
+    let names = required.iter().copied().chain(optional);
+    names.map(|name| (name, &section["properties"][name])).collect()
 }
 
 /// Returns the values of an enumeration, without null. The result is empty for other types.

@@ -127,11 +127,19 @@ fn remove_machine_details(files: &mut Files, dir: &Path) {
     }
 }
 
+/// Returns the files as if the ruler had just saved its alerts, which it discards after an hour.
+fn with_recent_alerts(files: &Files) -> Files {
+    let saved = Regex::new(r#"^\{"saved_ms":\d+,"group":"#).expect("valid regex");
+    let now = format!(r#"{{"saved_ms":{},"group":"#, SystemClock.now_ms());
+    let update = |bytes: &[u8]| saved.replace(bytes, now.as_bytes()).into_owned();
+    files.iter().map(|(path, bytes)| (path.clone(), update(bytes))).collect()
+}
+
 /// Asserts that a server returns the fixture's content, also after it has rewritten the content.
 fn assert_readable(files: &Files) {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let mut varve = server(dir.path(), WITHOUT_COMPACTOR);
-    write_tree(&varve.data_dir(), files);
+    write_tree(&varve.data_dir(), &with_recent_alerts(files));
     let started = SystemClock.now_ms() as f64 / 1000.0;
     varve.start();
     wait_for("the cluster format rises", TIMEOUT, || {

@@ -126,9 +126,6 @@ impl BackupLocation {
     /// Opens the backup, and creates its directory if necessary.
     fn open(&self, config: &Config) -> Result<Backup, Failure> {
         let (url, client) = self.url_and_client(config)?;
-        if let Some(warning) = config.check_scheme("the backup location", &url)? {
-            crate::cli::print_warning(&warning);
-        }
         Ok(Backup::new(Bucket::open(&url, &client, &Registry::new())?, Arc::new(SystemClock)))
     }
 
