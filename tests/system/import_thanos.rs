@@ -585,7 +585,7 @@ fn import_is_refused_if_retention_would_remove_a_selected_series() {
     for (limits, flags, expected) in [
         ("retention: 8d, raw_retention: 3d".to_owned(), &[][..], Some("retention")),
         ("retention: 8d".to_owned(), &["--allow-expired-samples"], None),
-        (partly.clone(), &[], Some("retention")),
+        (partly, &[], Some("retention")),
         (rule("node_load1", "8d"), &[], Some("retention_rules")),
         (rule("absent_metric", "8d"), &[], None),
         (format!("retention: 8d, {}", rule("node_load1", "100y")), &[], Some("retention")),

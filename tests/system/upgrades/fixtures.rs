@@ -129,8 +129,10 @@ fn remove_machine_details(files: &mut Files, dir: &Path) {
 
 /// Returns the files as if the ruler had just saved its alerts, which it discards after an hour.
 fn with_recent_alerts(files: &Files) -> Files {
-    let saved = Regex::new(r#"^\{"saved_ms":\d+,"group":"#).expect("valid regex");
-    let now = format!(r#"{{"saved_ms":{},"group":"#, SystemClock.now_ms());
+    // Release 0.1.0 stores only the time of the last evaluation.
+    let pattern = r#"^(\{"saved_ms":|\{"group":"[^"]*","evaluated_ms":)\d+(,.*"active_ms")"#;
+    let saved = Regex::new(pattern).expect("valid regex");
+    let now = format!("${{1}}{}${{2}}", SystemClock.now_ms());
     let update = |bytes: &[u8]| saved.replace(bytes, now.as_bytes()).into_owned();
     files.iter().map(|(path, bytes)| (path.clone(), update(bytes))).collect()
 }

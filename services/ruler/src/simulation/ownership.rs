@@ -68,7 +68,7 @@ async fn alerts_survive_a_restart_without_either_the_bucket_or_the_disk() {
 #[tokio::test(start_paused = true)]
 async fn saved_alerts_fire_after_an_hour_without_rulers_only_if_their_condition_holds() {
     for (minutes, has_disk, holds) in
-        [(50, false, false), (59, true, false), (61, true, false), (1_200, false, true)]
+        [(50, false, false), (59, true, false), (61, true, false), (70, false, true)]
     {
         let mut world = firing_with(1, "for: 5m, keep_firing_for: 3h").await;
         world.kill(1);
