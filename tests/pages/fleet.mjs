@@ -15,8 +15,11 @@ await run(async () => {
     await see("tbody tr:nth-child(1)", /samples refused\s*prod-eu-west-1-01.*metric_series_limit/s);
     await see("tbody tr:nth-child(2)", /replica (behind|down)\s*prod-ap-southeast-2-01/);
     assert.equal(await rows("2 servers").count(), 20);
-    const graph = await page.locator("tbody tr:nth-child(3) .sparkline polygon").boundingBox();
-    assert.ok(graph.width > 50 && graph.height > 10, `the rate graph is empty: ${JSON.stringify(graph)}`);
+    // A redraw can replace the graph while it is measured.
+    await eventually(async () => {
+      const graph = await page.locator("tbody tr:nth-child(3) .sparkline polygon").boundingBox();
+      assert.ok(graph?.width > 50 && graph.height > 10, `the rate graph is empty: ${JSON.stringify(graph)}`);
+    });
     await assertFits();
     assert.ok((await page.locator(".senders").boundingBox()).height < 700, "all clusters fit on the screen");
     await press("2 servers", rows("prod-eu-west-1-01"));
