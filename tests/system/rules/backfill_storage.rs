@@ -335,7 +335,7 @@ fn disconnect_stops_a_backfill_unless_it_replaces_results() {
         let target = target(range, &format!("progress=true&replace={replace}"));
         let url = server.varve.url("");
         let mut stream = TcpStream::connect(url.trim_start_matches("http://")).expect("connect");
-        let head = format!("Host: varve\r\nContent-Length: {}", rules.len());
+        let head = format!("Host: localhost\r\nContent-Length: {}", rules.len());
         write!(stream, "POST {target} HTTP/1.1\r\n{head}\r\n\r\n{rules}").expect("send");
         let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
         assert!(lines.any(|line| line.contains("\"running\"")));
