@@ -3,7 +3,7 @@
 //! Compaction lists a replaced block among the sources of its outputs. Any other commit that removes
 //! a block keeps the leaf and the cuts of its window for `catalog.commit_dedup_window`. After that
 //! time, and after a rebuild or a restore, only a deletion, an undone import or the retention
-//! settings account for a removed block. Nothing accounts for it if the catalog has started anew.
+//! settings account for a removed block. Nothing accounts for it if the catalog was replaced.
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -29,7 +29,7 @@ use crate::{Backup, Expiry, Result, Roles};
 pub(crate) enum CatalogChange {
     /// Its marker is unchanged, so it has received commits or was rolled back.
     Commits,
-    /// Its marker was written again, so it was rebuilt, copied or started anew.
+    /// Its marker was written again, so it was rebuilt, copied or replaced.
     Replacement,
     /// It was restored.
     Restore,
