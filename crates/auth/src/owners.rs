@@ -1,4 +1,4 @@
-//! The users to whom current and removed credentials belong, so that denied writes can name their user.
+//! The owners of current and removed credentials, so that denied writes can name their user.
 
 use std::collections::BTreeMap;
 

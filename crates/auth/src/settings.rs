@@ -34,7 +34,7 @@ pub(crate) struct User {
     pub(crate) identity: Option<Arc<Identity>>,
 }
 
-/// The keys of an entry that determine to whom it applies.
+/// The keys of an entry that select its user or group.
 #[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub(crate) struct UserKey {

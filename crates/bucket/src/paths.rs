@@ -212,7 +212,7 @@ pub fn scrub() -> ObjectPath {
     probe().join("scrub.json")
 }
 
-/// Returns the path of the list of the users to whom credentials belong or have belonged.
+/// Returns the path of the list of the owners of current and removed credentials.
 pub fn credential_owners() -> ObjectPath {
     probe().join("credential-owners.json")
 }
