@@ -3,6 +3,7 @@
 import { state, type Column, type Expansion } from "./components";
 import { h, labels, type Child } from "./dom";
 import { age, dateTime, long, plural } from "./format";
+import { quote } from "./promql-string";
 import { canProduce, link, type RuleCopy } from "./rules";
 
 export interface Alert {
@@ -74,9 +75,7 @@ export function alertTable(alerts: Alert[], rules: RuleCopy[], expansion: Expans
 
 /** Returns the URL of the graph of an alert's rule, or of its `ALERTS` series if the rule is unknown. */
 function graphUrl(alert: Alert, rules: RuleCopy[]): string {
-  const [name, cluster] = [alert.labels.alertname ?? "", clusterOf(alert)].map((text) =>
-    JSON.stringify(text),
-  );
+  const [name, cluster] = [alert.labels.alertname ?? "", clusterOf(alert)].map(quote);
   const copy = rules.find((copy) => canProduce(copy, alert.labels));
   return link(copy?.rule.query ?? `ALERTS{alertname=${name}, cluster=${cluster}}`);
 }

@@ -18,6 +18,7 @@ import type { PrometheusClient } from "@prometheus-io/codemirror-promql/dist/esm
 import { call, ApiError } from "./api";
 import { h } from "./dom";
 import { promql } from "./promql-language";
+import { quote } from "./promql-string";
 import { tenant, token } from "./settings";
 
 export interface Editor {
@@ -46,7 +47,7 @@ function client(): PrometheusClient {
     return result;
   };
   const scope = (metric?: string): Record<string, string> =>
-    metric ? { ...since(), "match[]": `{__name__=${JSON.stringify(metric)}}` } : since();
+    metric ? { ...since(), "match[]": `{__name__=${quote(metric)}}` } : since();
   return {
     labelNames: (metric) => cachedCall<string[]>("labels", scope(metric), []),
     labelValues: (label, metric) =>

@@ -4,6 +4,7 @@ import { call } from "./api";
 import { dialog, errorMessage, table } from "./components";
 import { filter, h, show, type Child } from "./dom";
 import { long } from "./format";
+import { quote } from "./promql-string";
 
 const MAX_ROWS = 200;
 const MAX_NAMES = 50_000;
@@ -33,10 +34,10 @@ const KEYWORDS = /^(inf|nan|on|ignoring|group_left|group_right|bool|atan2)$/i;
 /** Formats a selector, quoting the names that require it. */
 function selector(metric: string, labelValues = new Map<string, string>()): string {
   const matchers = [...labelValues].map(
-    ([name, value]) => `${/^[a-z_]\w*$/i.test(name) ? name : JSON.stringify(name)}=${JSON.stringify(value)}`,
+    ([name, value]) => `${/^[a-z_]\w*$/i.test(name) ? name : quote(name)}=${quote(value)}`,
   );
   if (!/^[a-z_:][\w:]*$/i.test(metric) || KEYWORDS.test(metric)) {
-    return `{${[JSON.stringify(metric), ...matchers].join(", ")}}`;
+    return `{${[quote(metric), ...matchers].join(", ")}}`;
   }
   return matchers.length > 0 ? `${metric}{${matchers.join(", ")}}` : metric;
 }

@@ -8,6 +8,8 @@ import { styleTags, tags } from "@lezer/highlight";
 import { LanguageType, newCompleteStrategy, promQLLanguage } from "@prometheus-io/codemirror-promql";
 import type { PrometheusClient } from "@prometheus-io/codemirror-promql/dist/esm/client/prometheus";
 
+import { quote } from "./promql-string";
+
 const STRING_OR_COMMENT = /"(?:\\.|[^"\\\n])*"?|'(?:\\.|[^'\\\n])*'?|`[^`]*`?|#.*/u;
 const NUMBER = /\d[\w.]*/u;
 const NAME = /[\p{L}_][\p{L}\w.:]*/u;
@@ -63,8 +65,7 @@ class SubstitutingParser extends Parser {
 function extendCompletion(option: Completion): Completion[] {
   const isLabelValue = option.type === "text";
   const isStoredName = option.type === "constant";
-  // JSON escapes, including the escapes of line breaks, are valid in PromQL strings.
-  if (isLabelValue) return [{ ...option, apply: JSON.stringify(option.label).slice(1, -1) }];
+  if (isLabelValue) return [{ ...option, apply: quote(option.label).slice(1, -1) }];
   return isStoredName ? [option] : [option, ...(EXTRA_COMPLETIONS.get(option.label) ?? [])];
 }
 

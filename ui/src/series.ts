@@ -6,6 +6,7 @@ import { segmentedControl, dropdown, filter, h, hasSelection, show, type Child }
 import { age, bytes, dateTime, long, short, formatDuration, plural } from "./format";
 import { errorMessage, meter, stat, table, type Column } from "./components";
 import { fetchLimits } from "./limits-snippet";
+import { quote } from "./promql-string";
 import { relabeling } from "./relabeling";
 import { seriesLimit } from "./series-limit";
 import { TimeRangePicker } from "./time-range";
@@ -282,7 +283,7 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
 
   async function toggleLabelCounts(name: string, details: HTMLElement): Promise<void> {
     if (details.childElementCount > 0) return show(details);
-    const selector = `{__name__=${JSON.stringify(name)}${cluster && `,cluster=${JSON.stringify(cluster)}`}}`;
+    const selector = `{__name__=${quote(name)}${cluster && `,cluster=${quote(cluster)}`}}`;
     const params = { "match[]": selector, ...times.bounds() };
     try {
       const names = (await call<string[]>("labels", params, signal)).data.filter(
@@ -339,7 +340,7 @@ export function series(container: HTMLElement, signal: AbortSignal): void {
       limit: FETCH_LIMIT,
       offset: earlier,
     };
-    if (cluster !== "") params["match[]"] = `{cluster=${JSON.stringify(cluster)}}`;
+    if (cluster !== "") params["match[]"] = `{cluster=${quote(cluster)}}`;
     const isFiltered = by === "metric" && unused !== "";
     if (isFiltered) params.period = unused;
     list.setAttribute("aria-busy", "true");
