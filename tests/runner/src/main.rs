@@ -6,6 +6,7 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "the runner prints a report")]
 
 mod config;
+mod cpu_load;
 mod plan;
 mod process;
 mod program;
@@ -35,6 +36,10 @@ struct Args {
     /// Directory that receives the wall time and CPU time of all tests, in one file per tier.
     #[arg(long)]
     times_dir: PathBuf,
+    /// Directory for the temporary files of all tests but the exclusive ones. A file system in
+    /// memory saves the CPU time and the delays of disk syncs.
+    #[arg(long, env = "VARVE_TEST_TMPDIR")]
+    temp_dir: Option<PathBuf>,
     /// Maximum number of concurrent tests. Most system tests wait, so this exceeds the core count.
     #[arg(long, env = "RUST_TEST_THREADS", default_value = "6")]
     jobs: std::num::NonZeroUsize,
@@ -68,7 +73,9 @@ fn run(args: &Args) -> Result<bool> {
 
     let report = Report::start(jobs.len());
     let run_dir = tempfile::tempdir()?;
-    schedule::run(&jobs, args.jobs.get(), |job| report.add(job, process::run(job, run_dir.path())));
+    schedule::run(&jobs, args.jobs.get(), |job| {
+        report.add(job, process::run(job, run_dir.path(), args.temp_dir.as_deref()));
+    });
 
     let summary = report.finish();
     summary.save_times(&args.times_dir)?;

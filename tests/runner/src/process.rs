@@ -30,10 +30,12 @@ pub(crate) enum Verdict {
 }
 
 /// Runs the test of `job`. All tests of a run share the files in `run_dir`.
-pub(crate) fn run(job: &Job<'_>, run_dir: &Path) -> Outcome {
+pub(crate) fn run(job: &Job<'_>, run_dir: &Path, temp_dir: Option<&Path>) -> Outcome {
     let mut command = job.test.program.command();
     command.args(["--include-ignored", "--exact", &job.test.name]);
     command.envs(&job.tier.env).env("VARVE_TEST_RUN_DIR", run_dir);
+    // Files in memory would count toward the memory limits that the exclusive tests set.
+    command.envs(temp_dir.filter(|_| job.lane != Lane::Exclusive).map(|dir| ("TMPDIR", dir)));
     restrict(&mut command, job);
     let start = Instant::now();
     let (verdict, cpu_time) = measure(command).unwrap_or_else(|error| {
