@@ -71,7 +71,7 @@ pub struct Compactor {
     /// correct.
     pub(crate) failed_once: Mutex<HashMap<Ulid, String>>,
     pub(crate) rechecks: Mutex<HashMap<Ulid, Recheck>>,
-    /// The number of consecutive runs in which the size limit has waited for the split of a week.
+    /// The number of consecutive runs in which the size limit has postponed a removal.
     pub(crate) postponed_evictions: AtomicU32,
 }
 

@@ -4,21 +4,22 @@
 //! removal waits for a few runs, because it would take days that still fit.
 //!
 //! A joined rollup outlives the raw blocks of its first days. Before these blocks are removed, their
-//! late samples are added to the rollup. If that fails, the rollup is kept unchanged. A rollup that
-//! still lacks a hash range is removed with the raw blocks, because queries would miss its series.
+//! late samples are shipped and added to the rollup. If that fails, the removal also waits for a few
+//! runs. A rollup that still lacks a hash range or late samples is removed with the raw blocks,
+//! because queries would return wrong results.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::atomic::Ordering;
 
 use varve_block::BlockEntry;
 use varve_bucket::catalog::{BlockKey, Cause, Change};
-use varve_model::{Error, ErrorKind, TenantId, TimeRange, TimeRanges, WEEK_MS};
+use varve_model::{DAY_MS, Error, ErrorKind, TenantId, TimeRange, TimeRanges, WEEK_MS};
 
 use crate::plan::{covers_hashes, day_end, day_of};
 use crate::tenant_run::{TenantRun, Trigger};
 use crate::{CompactionSummary, Compactor};
 
-/// Maximum number of consecutive runs in which the removal waits for a split.
+/// Maximum number of consecutive runs in which the removal waits for a split or a rollup update.
 const MAX_POSTPONED_RUNS: u32 = 3;
 
 /// A block that may be removed to free space. Ordered from oldest to newest.
@@ -34,6 +35,8 @@ struct Candidate<'a> {
     range: TimeRange,
     /// Whether the block is a raw block whose rollups would gain data if they were rebuilt.
     has_outdated_rollup: bool,
+    /// Whether the block is a raw block of a day whose rollups lack some of its samples.
+    has_late_samples: bool,
     /// Whether the block is a rollup whose period has raw blocks in hash ranges without a rollup.
     is_partial: bool,
     /// Whether the block is a readable week block or joined rollup.
@@ -62,7 +65,8 @@ impl Compactor {
             return Ok(());
         }
         let (mut split, mut split_rollups) = (HashSet::new(), HashSet::new());
-        let mut attempted = HashSet::new();
+        let (mut shipped, mut attempted) = (HashSet::new(), HashSet::new());
+        let mut failure = None;
         let evictions = loop {
             let evictions = self.plan_evictions(tenants, limit).await?;
             if let Some(week) = last_week(&evictions)
@@ -81,6 +85,16 @@ impl Compactor {
                 add_changes(summaries, last.tenant, self.split_rollup(last).await?);
                 continue;
             }
+            let mut horizons = evictions.iter().filter_map(|e| Some((e.tenant, e.raw_horizon()?)));
+            if let Some((tenant, horizon)) = horizons.find(|horizon| shipped.insert(*horizon)) {
+                let range = TimeRange::new(i64::MIN, horizon);
+                if let Err(error) = (self.ship)(tenant.clone(), range).await {
+                    failure = Some(format!(
+                        "failed to ship the late samples of tenant {tenant}: {error}"
+                    ));
+                }
+                continue;
+            }
             let weeks = evictions.iter().flat_map(Eviction::outdated_weeks);
             let weeks: Vec<(&TenantId, TimeRange)> =
                 weeks.filter(|(tenant, week)| attempted.insert((*tenant, week.end))).collect();
@@ -88,10 +102,15 @@ impl Compactor {
                 break evictions;
             }
             for (tenant, week) in weeks {
-                add_changes(summaries, tenant, self.update_rollups(tenant, week).await);
+                let (summary, result) = self.update_rollups(tenant, week).await;
+                add_changes(summaries, tenant, summary);
+                if let Err(error) = result {
+                    failure =
+                        Some(format!("failed to update the rollups of tenant {tenant}: {error}"));
+                }
             }
         };
-        self.wait_for_split(&evictions)?;
+        self.postpone(failure.or_else(|| failed_split(&evictions)))?;
         for eviction in evictions {
             let (tenant, change) = (eviction.tenant, eviction.into_change());
             let ids: Vec<_> = change.remove.iter().map(|block| block.id).collect();
@@ -108,20 +127,17 @@ impl Compactor {
         Ok(())
     }
 
-    /// Fails if `evictions` end with a block of several days, unless they did in too many earlier
-    /// runs.
-    fn wait_for_split(&self, evictions: &[Eviction<'_>]) -> Result<(), Error> {
-        let (week, blocks) = (last_week(evictions), evictions.iter().flat_map(|e| &e.oldest));
-        let weeks = blocks.filter(|block| block.resolution == 0 && Some(block.range) == week);
-        if let Some(block) = weeks.chain(last_block(evictions)).find(|block| block.can_be_split)
-            && self.postponed_evictions.fetch_add(1, Ordering::Relaxed) < MAX_POSTPONED_RUNS
-        {
-            let text = format!(
-                "failed to enforce compactor.max_bucket_size: block {} of tenant {} could not be \
-                 split into days",
-                block.listed.id, block.tenant
+    /// Fails if the removal has an `obstacle`, unless it had one in too many earlier runs.
+    fn postpone(&self, obstacle: Option<String>) -> Result<(), Error> {
+        if let Some(obstacle) = obstacle {
+            if self.postponed_evictions.fetch_add(1, Ordering::Relaxed) < MAX_POSTPONED_RUNS {
+                let text = format!("failed to enforce compactor.max_bucket_size: {obstacle}");
+                return Err(Error::new(ErrorKind::Unavailable, text));
+            }
+            tracing::warn!(
+                obstacle,
+                "removing the oldest blocks, because compactor.max_bucket_size is still exceeded"
             );
-            return Err(Error::new(ErrorKind::Unavailable, text));
         }
         self.postponed_evictions.store(0, Ordering::Relaxed);
         Ok(())
@@ -135,8 +151,8 @@ impl Compactor {
     ) -> Result<Vec<Eviction<'a>>, Error> {
         let mut all = Vec::new();
         for tenant in tenants {
-            let blocks = self.catalog.refresh(tenant).await?.all_blocks().await?;
-            all.extend(candidates(tenant, &blocks));
+            let newest = self.catalog.refresh(tenant).await?;
+            all.extend(candidates(tenant, &newest.all_blocks().await?, newest.raw_horizon()));
         }
         all.sort_unstable();
         let (mut bytes, mut periods) = (all.iter().map(|b| b.size).sum::<u64>(), HashSet::new());
@@ -196,17 +212,28 @@ impl Compactor {
         Ok(run.summary)
     }
 
-    /// Rebuilds the outdated rollups of `week`. A failure is only logged.
-    async fn update_rollups(&self, tenant: &TenantId, week: TimeRange) -> CompactionSummary {
+    /// Rebuilds the outdated rollups of `week`. Returns the completed changes, also after a failure.
+    async fn update_rollups(
+        &self,
+        tenant: &TenantId,
+        week: TimeRange,
+    ) -> (CompactionSummary, Result<(), Error>) {
         let _lock = self.tenant_locks.lock(tenant).await;
         let mut run = TenantRun::new(Trigger::Request { force: false });
         run.evicted_days = Some(week);
         // A rollup cannot be split while a deletion affects it, so apply deletions immediately.
-        if let Err(error) = self.erase_and_roll_up(tenant, true, &mut run).await {
-            tracing::warn!(%tenant, %error, "failed to update rollups, they may lack the late samples of removed raw blocks");
-        }
-        run.summary
+        let result = self.erase_and_roll_up(tenant, true, &mut run).await;
+        (run.summary, result)
     }
+}
+
+/// Returns a message if `evictions` end with a block of several days.
+fn failed_split(evictions: &[Eviction<'_>]) -> Option<String> {
+    let (week, blocks) = (last_week(evictions), evictions.iter().flat_map(|e| &e.oldest));
+    let weeks = blocks.filter(|block| block.resolution == 0 && Some(block.range) == week);
+    let Candidate { listed, tenant, .. } =
+        weeks.chain(last_block(evictions)).find(|block| block.can_be_split)?;
+    Some(format!("block {} of tenant {tenant} could not be split into days", listed.id))
 }
 
 /// Returns the newest block that `evictions` remove.
@@ -238,7 +265,11 @@ fn add_changes(
     }
 }
 
-fn candidates<'a>(tenant: &'a TenantId, blocks: &[BlockEntry]) -> Vec<Candidate<'a>> {
+fn candidates<'a>(
+    tenant: &'a TenantId,
+    blocks: &[BlockEntry],
+    raw_horizon: i64,
+) -> Vec<Candidate<'a>> {
     let mut periods: BTreeMap<(TimeRange, i64), Vec<&BlockEntry>> = BTreeMap::new();
     for block in blocks.iter().filter(|block| block.is_derived_rollup()) {
         periods.entry((block.range, block.resolution)).or_default().push(block);
@@ -262,7 +293,9 @@ fn candidates<'a>(tenant: &'a TenantId, blocks: &[BlockEntry]) -> Vec<Candidate<
         let max_time = raw.entry(block.range).or_insert(block.max_time);
         *max_time = block.max_time.max(*max_time);
     }
+    let late_days = days_with_late_samples(blocks, raw_horizon);
     let candidate = |block: &BlockEntry| {
+        let has_late_samples = block.resolution == 0 && late_days.overlaps(block.range);
         let mut max_time = block.max_time;
         if block.is_derived_rollup() {
             let overlapping = raw.iter().filter(|(range, _)| range.overlaps(&block.range));
@@ -275,16 +308,35 @@ fn candidates<'a>(tenant: &'a TenantId, blocks: &[BlockEntry]) -> Vec<Candidate<
             is_derived_rollup: block.is_derived_rollup(),
             listed: BlockKey::from(block),
             range: block.range,
-            has_outdated_rollup: block.resolution == 0
-                && rollups.iter().any(|(range, version)| {
-                    range.overlaps(&block.range) && *version < block.data_version
-                }),
+            has_outdated_rollup: has_late_samples
+                || block.resolution == 0
+                    && rollups.iter().any(|(range, version)| {
+                        range.overlaps(&block.range) && *version < block.data_version
+                    }),
+            has_late_samples,
             is_partial: partial.contains(&(block.range, block.resolution)),
             can_be_split: can_be_split(block),
             tenant,
         }
     };
     blocks.iter().map(candidate).collect()
+}
+
+/// Returns the days after `raw_horizon` in which a raw block has samples that a rollup lacks.
+fn days_with_late_samples(blocks: &[BlockEntry], raw_horizon: i64) -> TimeRanges {
+    let rollups: Vec<&BlockEntry> = blocks.iter().filter(|b| b.is_derived_rollup()).collect();
+    let is_late = |raw: &&BlockEntry| {
+        rollups.iter().any(|rollup| {
+            rollup.source_version < raw.data_version
+                && raw.overlaps(&rollup.range)
+                && rollup.matches_hashes(raw.min_hash, raw.max_hash)
+        })
+    };
+    let raw = blocks.iter().filter(|b| b.resolution == 0 && b.samples > 0);
+    raw.filter(|b| b.range.end > raw_horizon)
+        .filter(is_late)
+        .map(|b| b.range.whole(DAY_MS))
+        .collect()
 }
 
 /// Returns whether a raw block in `range` has hashes that no rollup of `resolution` covers.
@@ -331,6 +383,12 @@ impl<'a> Eviction<'a> {
         let raw = self.oldest.iter().filter(|block| block.resolution == 0);
         let raw: TimeRanges = raw.map(|block| block.range).collect();
         self.oldest.extend(self.rollups.extract_if(.., |b| b.is_partial && raw.overlaps(b.range)));
+        let rollups: TimeRanges = self.rollups.iter().map(|block| block.range).collect();
+        if self.oldest.iter().any(|b| b.has_late_samples && rollups.overlaps(b.range)) {
+            // Hash ranges can be joined differently, so no rollup of these days may remain.
+            let end = self.raw_horizon();
+            self.oldest.extend(self.rollups.extract_if(.., |block| block.is_before(end)));
+        }
         let raw_horizon = self.raw_horizon();
         let required = self.rollups.iter().filter(|block| block.is_before(raw_horizon));
         let required = required.map(|block| block.listed).collect();

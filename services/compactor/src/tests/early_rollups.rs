@@ -1,7 +1,7 @@
 //! Tests of the one-hour rollups that are built while their raw samples are still kept.
 
 use varve_bucket::catalog::rebuild::rebuild_catalog;
-use varve_model::{SeriesFilter, TimeRanges};
+use varve_model::{Error, ErrorKind, SeriesFilter, TimeRanges};
 
 use super::*;
 use crate::compaction::{OutputSpec, target_like};
@@ -122,6 +122,36 @@ async fn size_limit_removes_one_raw_day_and_keeps_its_joined_rollup() {
         assert_eq!(fixture.hour_days(lacks_moments).await, [(0, DAYS)]);
         assert_eq!(fixture.horizon_day().await, 1);
     }
+}
+
+#[tokio::test]
+async fn size_limit_never_replaces_late_samples_with_an_outdated_rollup() {
+    let fixture = Fixture::with_early_rollups(without_weeks()).await;
+    fixture.ship(2 * WINDOW_MS).await;
+    let compactor = fixture.compactor_with("one", early(), fixture.exceeded_limit().await);
+    std::fs::remove_dir_all(&compactor.scratch).unwrap();
+    for _ in 0..3 {
+        let error = compactor.compact(None, false).await.unwrap_err();
+        assert!(error.to_string().contains("failed to update the rollups"), "{error}");
+        assert_eq!(fixture.days_of(|b| b.resolution == 0).await, [(0, DAYS)]);
+    }
+    compactor.compact(None, false).await.unwrap_err();
+    assert_eq!(fixture.hour_days(false).await, []);
+    assert_eq!(fixture.horizon_day().await, 0);
+    assert_eq!(fixture.days_of(|b| b.min_time > DAY_MS).await, [(1, DAYS)]);
+}
+
+#[tokio::test]
+async fn size_limit_waits_for_the_late_samples_of_ingesters() {
+    let fixture = Fixture::with_early_rollups(without_weeks()).await;
+    let mut compactor = fixture.compactor_with("one", early(), fixture.exceeded_limit().await);
+    compactor.ship = Arc::new(|_, range| {
+        assert_eq!(range.end, DAY_MS);
+        std::future::ready(Err(Error::new(ErrorKind::Unavailable, "ingester is down"))).boxed()
+    });
+    let error = compactor.compact(None, false).await.unwrap_err();
+    assert!(error.to_string().contains("ingester is down"), "{error}");
+    assert_eq!(fixture.horizon_day().await, 0);
 }
 
 #[tokio::test]
