@@ -94,11 +94,11 @@ pub enum HeadError {
          retry the request"
     )]
     HaOriginalLost,
-    /// The backlog of an HA server needs more reads of earlier samples than can run at once. The
-    /// sender must retry.
+    /// The backlog of an HA server needs earlier samples that cannot be read now. The sender must
+    /// retry.
     #[error(
-        "too many batches of HA backlogs are waiting to be compared with earlier samples; retry \
-         the request"
+        "failed to compare the backlog of an HA replica with earlier samples, because their source \
+         is busy or unavailable; retry the request"
     )]
     HaReadsBusy,
     /// The exemplars that a read selects exceed its memory.

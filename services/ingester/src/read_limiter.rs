@@ -1,12 +1,14 @@
 //! Limits the reads of earlier samples for HA deduplication, and distinguishes a busy source from a
 //! failed one.
 //!
-//! Writes must not depend on the bucket or on other partitions. If a read fails or times out, the
-//! batch is appended anyway: a duplicate is better than a lost sample. A backlog can also need more
-//! reads than a healthy source delivers. Its batches are then retried instead.
+//! Current samples must not depend on the bucket or on other partitions. If a read fails or times
+//! out, their batch is appended anyway: a duplicate is better than a lost sample. A backlog could
+//! store hours of duplicates within seconds. Its batches are therefore refused and retried if a read
+//! of blocks fails, or if the backlog needs more reads than a healthy source delivers.
 //!
 //! Such refusals are limited in time. A write request succeeds only if all of its batches do, and a
-//! retry repeats their reads. Under sustained overload, a backlog could otherwise make no progress.
+//! retry repeats their reads. During a long outage or sustained overload, a backlog could otherwise
+//! make no progress.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -72,15 +74,22 @@ impl ReadLimiter {
     /// the tenant has failed recently.
     ///
     /// # Errors
-    /// `HaReadsBusy` if `read` returns the error of [`ReadLimiter::acquire`] for a busy source.
+    /// `HaReadsBusy` if `read` returns the error of [`ReadLimiter::acquire`] for a busy source. With
+    /// `refuses_on_failure`, also if the read fails within [`MAX_REFUSAL_TIME`].
     pub(crate) async fn run<T>(
         &self,
         tenant: &TenantId,
+        refuses_on_failure: bool,
         read: BoxFuture<'_, Result<T, ReadError>>,
     ) -> Result<Option<T>, HeadError> {
+        let refuses = || refuses_on_failure && self.may_refuse(tenant);
+        let is_skipped = async {
+            self.wait_for_failure(tenant).await;
+            !refuses()
+        };
         let result = tokio::select! {
             biased;
-            () = self.wait_for_failure(tenant) => return Ok(None),
+            true = is_skipped => return Ok(None),
             result = timeout(READ_TIMEOUT, read) => result,
         };
         let error: ReadError = match result {
@@ -95,7 +104,7 @@ impl ReadLimiter {
                 tracing::warn!(%tenant, %error, "failed to read earlier samples; HA duplicates may be stored");
             }
         });
-        Ok(None)
+        if refuses() { Err(HeadError::HaReadsBusy) } else { Ok(None) }
     }
 
     /// Waits for a permit. Call this within [`ReadLimiter::run`].
@@ -167,7 +176,7 @@ mod tests {
             permit.succeed();
             Ok::<(), ReadError>(())
         };
-        let result = limiter.run(&tenant, Box::pin(read)).await;
+        let result = limiter.run(&tenant, false, Box::pin(read)).await;
         result.ok().map(|found| found.is_some())
     }
 
@@ -201,6 +210,25 @@ mod tests {
         let limiter = ReadLimiter::default();
         let results = join_all((0..60).map(|_| read(&limiter, FAST, false))).await;
         assert!(!results.contains(&None), "{results:?}");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn backlog_is_unchecked_only_during_a_long_failure() {
+        for outage in [1, 10, 45, 3_600].map(Duration::from_secs) {
+            let (limiter, tenant) = (ReadLimiter::default(), TenantId::anonymous());
+            let started = Instant::now();
+            let read = || async {
+                sleep(if started.elapsed() < outage { HANGING } else { FAST }).await;
+                Ok(())
+            };
+            let found = loop {
+                assert!(started.elapsed() < 2 * MAX_REFUSAL_TIME, "the backlog makes no progress");
+                if let Ok(found) = limiter.run(&tenant, true, Box::pin(read())).await {
+                    break found;
+                }
+            };
+            assert_eq!(found.is_some(), outage < MAX_REFUSAL_TIME, "{outage:?}");
+        }
     }
 
     #[tokio::test(start_paused = true)]

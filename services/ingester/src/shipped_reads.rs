@@ -85,7 +85,8 @@ impl EarlierSamples {
             query.range.end.saturating_add(READ_AFTER_MS),
         );
         let blocks = &self.ingester.shipped_reads.blocks;
-        let read_blocks = blocks.run(&query.tenant, self.read_blocks(&query, range).boxed());
+        let read_blocks = self.read_blocks(&query, range).boxed();
+        let read_blocks = blocks.run(&query.tenant, self.is_backlog(&query), read_blocks);
         let (in_heads, in_blocks) = join(self.read_heads(&query, range), read_blocks).await;
         let (in_heads, in_blocks) = (in_heads?, in_blocks?);
         if in_heads.is_none() || in_blocks.is_none() {
@@ -124,7 +125,8 @@ impl EarlierSamples {
             permit.succeed();
             Ok::<_, ReadError>(found)
         };
-        limiter.run(&query.tenant, read.boxed()).await
+        // The read already waits for an election. A group that has no leader afterward can be lost.
+        limiter.run(&query.tenant, false, read.boxed()).await
     }
 
     async fn read_blocks(

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::task::yield_now;
-use tonic::Request;
+use tonic::{Code, Request};
 use varve_cluster::partition_order;
 use varve_wire::v1::store_server::Store;
 
@@ -70,9 +70,25 @@ async fn backlog_fills_only_the_gaps_that_a_former_group_left() {
 }
 
 #[tokio::test]
+async fn backlog_fills_only_the_gaps_after_a_short_bucket_outage() {
+    let (node, live) = released().await;
+    node.store.outage(true);
+    let error = live.append_ha(1, B, &scrapes(B, 0..42)).await.unwrap_err();
+    assert_eq!(error.code(), Code::Unavailable, "{error}");
+    node.store.outage(false);
+    assert_backlog_fills_gaps(&live).await;
+    live.stop().await;
+}
+
+#[tokio::test]
 async fn backlog_is_stored_while_the_bucket_is_unavailable() {
     let (node, live) = released().await;
     node.store.outage(true);
+    // The backlog is refused during the first minute.
+    live.append_ha(1, B, &scrapes(B, 20..21)).await.unwrap_err();
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(60)).await;
+    tokio::time::resume();
     for number in 20..30 {
         live.append_ha(1, B, &scrapes(B, number..number + 1)).await.unwrap();
     }
