@@ -208,6 +208,7 @@ impl Ruler {
         errors.extend(self.refresh_label_values(cache, values, &mut ignored).await);
         cache.has_succeeded |=
             values == ForEachValues::Current && errors.len() == file_errors && uploaded.is_some();
+        errors.extend(self.uploaded.invalid_objects());
 
         let previous = Arc::clone(&cache.groups);
         let (mut unlimited, mut candidates) = (Vec::new(), Vec::new());

@@ -29,7 +29,8 @@ pub(crate) struct Uploaded {
     /// The groups, and the version of the copy that they equal or supersede.
     current: Mutex<Option<(Arc<UploadedGroups>, i64)>>,
     /// The outcome of the last read, or `None` until the first read has finished.
-    outcome: watch::Sender<Option<Result<(), String>>>,
+    /// A successful read has one error message for each invalid object.
+    outcome: watch::Sender<Option<Result<Vec<String>, String>>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -64,6 +65,11 @@ impl Uploaded {
         self.outcome.borrow().clone()?.err()
     }
 
+    /// Returns one error message for each invalid object that the last read has found.
+    pub(crate) fn invalid_objects(&self) -> Vec<String> {
+        self.outcome.borrow().clone().and_then(Result::ok).unwrap_or_default()
+    }
+
     /// Waits until the first read has succeeded or failed.
     pub(crate) async fn first_read(&self) {
         let _ = self.outcome.subscribe().wait_for(Option::is_some).await;
@@ -74,7 +80,7 @@ impl Uploaded {
         let mut bucket = self.bucket.lock().await;
         let outcome = bucket.read().await.map(|groups| self.replace(groups));
         let outcome = outcome.map_err(|error| format!("failed to load uploaded rules: {error}"));
-        self.outcome.send_replace(Some(outcome));
+        self.outcome.send_replace(Some(outcome.map(|()| bucket.invalid.clone())));
     }
 
     /// Removes the groups of purged tenants, so that they do not return if a name is restored. Does

@@ -108,7 +108,7 @@ fn request_groups(
     let keys: serde_json::Value = varve_runtime::config::parse(yaml).unwrap_or_default();
     let configs = match keys.get("name") {
         Some(_) => vec![varve_runtime::config::parse(yaml).map_err(|e| invalid(e.to_string()))?],
-        None => RuleFile::parse(yaml.as_bytes(), REQUEST_FILE).map_err(invalid)?,
+        None => RuleFile::parse(yaml.as_bytes()).map_err(invalid)?,
     };
     let definition = |config: GroupConfig| {
         let namesake = loaded.iter().find(|group| group.config.name == config.name);

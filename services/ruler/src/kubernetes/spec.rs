@@ -48,7 +48,7 @@ mod tests {
         let file = "groups: [{name: g, limit: 5, partial_response_strategy: warn, \
                     rules: [{alert: A, expr: '1', labels: {removed: ''}}, \
                     {record: b, expr: '1', metadata: {type: gauge}}]}]";
-        assert_eq!(parse(spec).unwrap(), RuleFile::parse(file.as_bytes(), "f").unwrap());
+        assert_eq!(parse(spec).unwrap(), RuleFile::parse(file.as_bytes()).unwrap());
         assert_eq!(parse(Value::Null).unwrap(), []);
     }
 

@@ -28,8 +28,9 @@ impl CachedFile {
             return;
         }
         self.hash = hash;
-        match read.and_then(|bytes| RuleFile::parse(&bytes, &path.to_string_lossy())) {
-            Ok(groups) => (self.groups, self.error) = (groups, None),
+        match read.and_then(|bytes| RuleFile::parse_first_document(&bytes)) {
+            // Further documents are an error, but do not stop the rules that Prometheus would run.
+            Ok(parsed) => (self.groups, self.error) = parsed,
             Err(error) => self.error = Some(error),
         }
     }
@@ -101,6 +102,10 @@ mod tests {
         assert_eq!(refresh("groups: [{name: a}]"), ("a".to_owned(), false));
         assert_eq!(refresh("groups: ["), ("a".to_owned(), true));
         assert_eq!(refresh("groups: ["), ("a".to_owned(), true));
+        let documents = "groups: [{name: c}]\n---\ngroups: [{name: d}]";
+        assert_eq!(refresh(documents), ("c".to_owned(), true));
+        assert!(RuleFile::parse(documents.as_bytes()).is_err());
+        assert_eq!(refresh("---\ngroups: [{name: b}]\n---\n"), ("b".to_owned(), false));
         assert_eq!(refresh("groups: [{name: b}]"), ("b".to_owned(), false));
         std::fs::remove_file(&path).unwrap();
         file.refresh(&path);

@@ -117,17 +117,27 @@ pub(crate) struct MetadataConfig {
 }
 
 impl RuleFile {
-    /// Parses a rule file, without validating its expressions and templates. Like Prometheus, reads
-    /// only the first YAML document. `path` names the file in the warning about other documents.
+    /// Parses a rule file, without validating its expressions and templates.
     ///
     /// # Errors
-    /// Fails if the YAML is invalid or a group name is repeated.
-    pub(crate) fn parse(yaml: &[u8], path: &str) -> Result<Vec<GroupConfig>, String> {
+    /// Fails if the YAML is invalid or has several documents, or if a group name is repeated.
+    pub(crate) fn parse(yaml: &[u8]) -> Result<Vec<GroupConfig>, String> {
+        let (groups, error) = Self::parse_first_document(yaml)?;
+        error.map_or(Ok(groups), Err)
+    }
+
+    /// Returns the groups of the first YAML document, which are the groups that Prometheus loads.
+    /// Also returns an error message if further documents follow.
+    ///
+    /// # Errors
+    /// Fails if the first document is invalid or repeats a group name.
+    pub(super) fn parse_first_document(
+        yaml: &[u8],
+    ) -> Result<(Vec<GroupConfig>, Option<String>), String> {
         let (file, has_more) = parse_first_document::<Self>(yaml).map_err(|e| e.to_string())?;
-        if has_more {
-            tracing::warn!(path, "rule file has several YAML documents, loading only the first");
-        }
-        file.into_groups("file")
+        let error = "found several YAML documents; move the groups after `---` to the first \
+                     document or to another file";
+        Ok((file.into_groups("file")?, has_more.then(|| error.to_owned())))
     }
 
     /// Returns the groups. Fails if a name is repeated, and then refers to the groups' `source`.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use varve_bucket::Bucket;
 use varve_bucket::paths::{self, ObjectPath};
 use varve_model::{Error, TenantId};
-use varve_runtime::config;
+use varve_runtime::{block_in_place, config};
 
 use super::format::{GroupConfig, RuleFile};
 
@@ -23,11 +23,13 @@ pub(crate) struct RuleStore {
     directory: ObjectPath,
     /// The modification time, namespace and group of each object read so far, by path.
     cache: BTreeMap<String, (i64, String, GroupConfig)>,
+    /// One error message for each invalid object that the last read has found.
+    pub(crate) invalid: Vec<String>,
 }
 
 impl RuleStore {
     pub(crate) fn new(bucket: Bucket) -> Self {
-        Self { bucket, directory: paths::rules(), cache: BTreeMap::new() }
+        Self { bucket, directory: paths::rules(), cache: BTreeMap::new(), invalid: Vec::new() }
     }
 
     /// Creates a store for the groups of `tenant`. Only such a store may change groups.
@@ -35,8 +37,8 @@ impl RuleStore {
         Self { directory: paths::rules().join(tenant.as_str()), ..Self::new(bucket.clone()) }
     }
 
-    /// Returns all uploaded groups, reading only the objects that have changed. Invalid objects are
-    /// logged and skipped.
+    /// Returns all uploaded groups, reading only the objects that have changed. An invalid object
+    /// is added to `invalid`, and keeps its last valid group.
     ///
     /// # Errors
     /// Fails if the bucket cannot be read.
@@ -44,6 +46,7 @@ impl RuleStore {
         let objects = self.bucket.list(&self.directory).await?;
         let listed: BTreeSet<_> = objects.iter().map(|object| object.path.as_str()).collect();
         self.cache.retain(|path, _| listed.contains(path.as_str()));
+        let mut invalid = Vec::new();
         for object in objects {
             let path = object.path.as_str().to_owned();
             if self.cache.get(&path).is_some_and(|(modified, ..)| *modified == object.modified_ms) {
@@ -54,13 +57,17 @@ impl RuleStore {
                 Err(error) if error.is_not_found() => continue,
                 Err(error) => return Err(error.into()),
             };
-            let parsed = parse(&bytes).inspect_err(|error| {
-                tracing::error!(path, error, "failed to parse uploaded rule group, skipping it");
-            });
-            if let Ok((namespace, group)) = parsed {
-                self.cache.insert(path, (object.modified_ms, namespace, group));
+            match block_in_place(|| parse(&bytes)) {
+                Ok((namespace, group)) => {
+                    self.cache.insert(path, (object.modified_ms, namespace, group));
+                }
+                Err(error) => invalid.push(format!(
+                    "failed to load the uploaded rule group in {path}: {error}; upload the group \
+                     again, or delete that object from the bucket"
+                )),
             }
         }
+        self.invalid = invalid;
         let mut all = UploadedGroups::new();
         for (path, (_, namespace, group)) in &self.cache {
             if let Some(tenant) = paths::rules_tenant(path) {
@@ -126,7 +133,11 @@ fn parse(bytes: &[u8]) -> Result<(String, GroupConfig), String> {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use object_store::memory::InMemory;
     use proptest::prelude::*;
+    use varve_bucket::BucketConfig;
 
     use super::*;
     use crate::rules::format::RuleConfig;
@@ -154,6 +165,17 @@ mod tests {
             let object = encode(&namespace, &group).unwrap();
             prop_assert_eq!(parse(object.as_bytes()), Ok((namespace, group)), "{}", object);
         }
+    }
+
+    #[tokio::test]
+    async fn damaged_object_is_reported_until_its_group_is_uploaded_again() {
+        let objects = Arc::new(InMemory::new());
+        let bucket = Bucket::from_store(objects, &BucketConfig::default(), Default::default());
+        let mut store = RuleStore::of_tenant(&bucket, &TenantId::anonymous());
+        bucket.put(&store.path("ns", "g"), Bytes::from("damaged")).await.unwrap();
+        assert_eq!((store.read().await.unwrap().len(), store.invalid.len()), (0, 1));
+        store.write("ns", &group("g", "up")).await.unwrap();
+        assert_eq!((store.read().await.unwrap().len(), store.invalid.len()), (1, 0));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use crate::Config;
 
 /// Compiles the first group of a file for the tenant `own`.
 pub(crate) fn load(yaml: &str) -> Result<Group, String> {
-    let config = RuleFile::parse(yaml.as_bytes(), "f")?.remove(0);
+    let config = RuleFile::parse(yaml.as_bytes())?.remove(0);
     let key = GroupKey::new(&TenantId::new("own").unwrap(), "f", &config.name);
     Group::new(key, &config, &Config::default(), &Options::all())
 }

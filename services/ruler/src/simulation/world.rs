@@ -38,7 +38,7 @@ pub(super) const MINUTE: i64 = 60_000;
 
 /// Compiles the groups of a rule file.
 pub(super) fn groups(yaml: &str) -> Groups {
-    let file = RuleFile::parse(format!("groups: [{yaml}]").as_bytes(), "rules").unwrap();
+    let file = RuleFile::parse(format!("groups: [{yaml}]").as_bytes()).unwrap();
     let groups = file.iter().map(|config| {
         let key = GroupKey::new(&TenantId::anonymous(), "rules", &config.name);
         let group = Group::new(key.clone(), config, &Config::default(), &Options::all());
