@@ -5,6 +5,7 @@ mod nonzero;
 mod retention;
 mod settings;
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
 use serde::de::DeserializeOwned;
@@ -117,6 +118,25 @@ impl Config {
     /// Loads the per-tenant limits from `limits.file`, or else from `limits.inline`. Calls `warn`
     /// for each deprecated key in the file, and for limits that are probably mistakes.
     pub fn overrides(&self, files: &mut Files, warn: fn(&str)) -> Result<Overrides, String> {
+        self.load_overrides(files, warn, false)
+    }
+
+    /// Returns a function that loads and reloads the limits like [`Config::overrides`]. A reload
+    /// fails if the file has become empty, which also happens while a program writes the file.
+    pub fn overrides_loader(
+        &self,
+        warn: fn(&str),
+    ) -> impl Fn(&mut Files) -> Result<Overrides, String> + use<> {
+        let (config, is_reload) = (self.clone(), Cell::new(false));
+        move |files| config.load_overrides(files, warn, is_reload.replace(true))
+    }
+
+    fn load_overrides(
+        &self,
+        files: &mut Files,
+        warn: fn(&str),
+        is_reload: bool,
+    ) -> Result<Overrides, String> {
         let mut variables = self.variables.clone();
         let config = match &self.limits.file {
             None => self.limits.inline.clone(),
@@ -127,9 +147,14 @@ impl Config {
                         .map_err(|e| format!("invalid limits file {e}"))?;
                 file.warnings.iter().for_each(|warning| warn(warning));
                 if text.trim().is_empty() {
+                    let path = path.display();
+                    if is_reload {
+                        return Err(format!(
+                            "limits file {path} is empty; to remove all limits, write `defaults: {{}}`"
+                        ));
+                    }
                     warn(&format!(
-                        "limits file {} is empty, so only the built-in defaults apply",
-                        path.display()
+                        "limits file {path} is empty, so only the built-in defaults apply"
                     ));
                 }
                 let mut config = file.value;

@@ -117,6 +117,20 @@ fn limits_that_probably_have_no_effect_cause_warnings() {
 }
 
 #[test]
+fn emptied_limits_file_is_not_reloaded() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let (file, mut config) = (dir.path().join("limits.yml"), varve_config::Config::default());
+    config.limits.file = Some(file.clone());
+    let load = config.overrides_loader(|_| {});
+    for (limits, is_loaded) in
+        [("", true), ("defaults: {max_series: 1}", true), ("", false), ("defaults: {}", true)]
+    {
+        std::fs::write(&file, limits).expect("write the limits");
+        assert_eq!(load(&mut varve_runtime::Files::default()).is_ok(), is_loaded, "{limits:?}");
+    }
+}
+
+#[test]
 fn zero_is_rejected_for_settings_with_which_a_process_cannot_work() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let assert_rejected = |yaml: &str, setting: &str| {

@@ -79,9 +79,7 @@ impl Node {
     /// # Errors
     /// Fails if the limits cannot be loaded.
     pub fn new(config: Config, deps: NodeDeps) -> Result<Self, Failure> {
-        let limits_config = config.clone();
-        let overrides =
-            watch_files("limits", move |files| limits_config.overrides(files, log_warning))?;
+        let overrides = watch_files("limits", config.overrides_loader(log_warning))?;
         if let Some(users) = deps.access.authenticator() {
             users.export_metrics(&deps.registry)?;
             credential_owners::load(users, &config);
