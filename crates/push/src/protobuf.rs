@@ -19,8 +19,8 @@ const MAX_EXPANSION: usize = 64;
 /// earlier one of the same name.
 ///
 /// # Errors
-/// Fails if the body is malformed, a name or label set is invalid, a metric has a timestamp, or a
-/// charge fails.
+/// Fails if the body is malformed, a name or label set is invalid, a metric has a timestamp, a
+/// histogram has only native buckets, or a charge fails.
 pub fn parse_protobuf(mut body: &[u8], memory: &RequestMemory) -> Result<Vec<Family>, String> {
     let mut families = Families::new(memory);
     while !body.is_empty() {
@@ -109,6 +109,15 @@ fn add_metric(name: &str, metric: &Metric, families: &mut Families) -> Result<()
         set(Component::Sum, summary.sample_sum())?;
     }
     if let Some(histogram) = &metric.histogram {
+        let is_native = !histogram.positive_span.is_empty()
+            || !histogram.negative_span.is_empty()
+            || histogram.zero_threshold() > 0.0;
+        if is_native && !histogram.bucket.iter().any(|bucket| bucket.upper_bound().is_finite()) {
+            return Err(format!(
+                "histogram {name:?} has only native buckets, which a push cannot store; add \
+                 classic buckets, or send the histogram with remote write or OTLP"
+            ));
+        }
         let count = |float: f64, integer: u64| if float == 0.0 { integer as f64 } else { float };
         for bucket in &histogram.bucket {
             let observed = count(bucket.cumulative_count_float(), bucket.cumulative_count());
@@ -122,7 +131,7 @@ fn add_metric(name: &str, metric: &Metric, families: &mut Families) -> Result<()
 
 #[cfg(test)]
 mod tests {
-    use varve_wire::prompb::client::{Bucket, Gauge, Histogram, LabelPair};
+    use varve_wire::prompb::client::{Bucket, BucketSpan, Gauge, Histogram, LabelPair};
 
     use super::*;
 
@@ -173,6 +182,23 @@ mod tests {
         assert_eq!(Family::lines(&parse_protobuf(&body).unwrap()), expected);
         assert!(parse_protobuf(&body[..body.len() - 1]).is_err());
         assert!(parse_protobuf(b"a 1\n").is_err());
+    }
+
+    #[test]
+    fn native_histogram_needs_a_classic_bucket() {
+        for (bounds, is_valid) in [(&[][..], false), (&[f64::INFINITY], false), (&[1.0], true)] {
+            let bucket = |bound: &f64| Bucket { upper_bound: Some(*bound), ..Bucket::default() };
+            let histogram = Histogram {
+                bucket: bounds.iter().map(bucket).collect(),
+                positive_span: vec![BucketSpan::default()],
+                ..Histogram::default()
+            };
+            let metric = vec![Metric { histogram: Some(histogram), ..Metric::default() }];
+            let (name, r#type) = (Some("took".into()), Some(MetricType::Histogram.into()));
+            let family = MetricFamily { name, r#type, metric, ..MetricFamily::default() };
+            let parsed = parse_protobuf(&family.encode_length_delimited_to_vec());
+            assert_eq!(parsed.is_ok(), is_valid, "{bounds:?}");
+        }
     }
 
     #[test]
