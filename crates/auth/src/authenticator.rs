@@ -42,6 +42,8 @@ struct UserDatabase {
     credentials: Credentials,
     /// Whether `auth` lists users. If not, every user with a password has the default rights.
     lists_users: bool,
+    /// Whether the process has ever had a user. No change of a file disables authentication.
+    is_enabled: bool,
     mistakes: Vec<Mistake>,
 }
 
@@ -54,29 +56,31 @@ impl UserDatabase {
         requests: &IntCounterVec,
     ) -> Self {
         let mut errors = Vec::new();
-        let mut settings = self.settings.reread(files, (web, section), &mut errors);
+        let settings = self.settings.reread(files, (web, section), &mut errors);
         let lists_users = section.file.is_some() || !settings.users.is_empty();
-        // A file is briefly empty while it is rewritten, which must not disable authentication.
-        if !lists_users && settings.hashes.is_empty() && self.is_enabled() {
-            settings = self.settings.clone();
-            let text = "all users were removed; restart the process to disable authentication";
-            errors.push(text.to_owned());
-        }
+        let has_users = lists_users || !settings.hashes.is_empty();
         let mut mistakes = Vec::from_iter(errors.into_iter().map(Mistake::Settings));
+        if self.is_enabled && !has_users {
+            let text = "the web configuration has no users anymore; authentication stays enabled until \
+                        the process restarts";
+            mistakes.push(Mistake::Credential(text.to_owned()));
+        }
         let credentials = Credentials::read(files, &settings, requests, &mut mistakes);
         credentials.remove_counters(&self.credentials, requests);
         mistakes.dedup();
-        Self { settings, credentials, lists_users, mistakes }
+        Self {
+            settings,
+            credentials,
+            lists_users,
+            is_enabled: self.is_enabled || has_users,
+            mistakes,
+        }
     }
 
     fn record_owners(&self, owners: &Owners) {
         let identities = self.settings.users.iter().flat_map(|user| &user.identity);
         let tenants = identities.map(|at| (at.name.as_str(), at.tenant_names())).collect();
         owners.record(self.credentials.claims(), &tenants);
-    }
-
-    fn is_enabled(&self) -> bool {
-        self.lists_users || !self.settings.hashes.is_empty()
     }
 
     /// Returns whether `name` signs in with a password or a token, even if its file is empty.
@@ -94,6 +98,7 @@ impl UserDatabase {
             let text = format!("user {name} must authenticate with a password or token, not a JWT");
             return Err(Error::new(ErrorKind::Forbidden, text));
         }
+        check_not_suspended(self.settings.is_jwt_suspended)?;
         self.identity(name, groups)
     }
 
@@ -121,7 +126,16 @@ impl UserDatabase {
     }
 }
 
+/// Returns `Unavailable` for a suspended credential, because Prometheus drops the samples of a denied
+/// request.
+fn check_not_suspended(is_suspended: bool) -> Result<(), Error> {
+    let text = "failed to confirm the credentials: auth.file or server.web_config_file is empty, \
+                missing or invalid; an administrator must fix the file";
+    if is_suspended { Err(Error::new(ErrorKind::Unavailable, text)) } else { Ok(()) }
+}
+
 fn permissions(user: &User) -> Result<Arc<Identity>, Error> {
+    check_not_suspended(user.is_suspended)?;
     let text = "the user is not authorized: the matching entry in auth.file is invalid";
     user.identity.clone().ok_or_else(|| Error::new(ErrorKind::Forbidden, text))
 }
@@ -224,7 +238,7 @@ impl Authenticator {
     /// Returns whether requests must be authenticated. All requests are allowed until the first
     /// user is configured.
     pub fn is_enabled(&self) -> bool {
-        self.database.borrow().is_enabled()
+        self.database.borrow().is_enabled
     }
 
     /// Returns whether any user has a basic auth password.
@@ -243,7 +257,8 @@ impl Authenticator {
     ///
     /// # Errors
     /// Returns `Unauthenticated` for missing or invalid credentials, `Forbidden` if no user entry
-    /// matches, and `Unavailable` if the JWT issuer's keys cannot be fetched.
+    /// matches, and `Unavailable` if the JWT issuer's keys cannot be fetched or if an invalid file no
+    /// longer contains the user.
     pub async fn identify(&self, headers: &HeaderMap) -> Result<Arc<Identity>, Error> {
         let database = Arc::clone(&self.database.borrow());
         let text = |name: &str| headers.get(name).and_then(|value| value.to_str().ok());
@@ -259,6 +274,7 @@ impl Authenticator {
                     .ok_or_else(|| unauthenticated("invalid user name or password"))?
                     .requests
                     .inc();
+                check_not_suspended(database.settings.suspended_passwords.contains(&user))?;
                 database.identity(&user, &[])
             }
             Authorization::Bearer(token) => {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 use serde_json::{Value, json};
+use varve_model::ErrorKind;
 use varve_tls::{ClientAuth, ListenerTls};
 
 use crate::tests::{authenticate, basic};
@@ -118,17 +119,23 @@ async fn no_mistake_elsewhere_keeps_a_removed_token_valid() {
     }
     type Break = fn(&Site);
     // Each mistake, and whether the token of `bob` survives it.
-    let mistakes: [(Break, bool); 11] = [
+    let mistakes: [(Break, bool); 9] = [
         (|site| site.write("bob", ""), false),
         (|site| site.write("bob", "# nobody"), false),
         (|site| site.write("bob", [0xff, 0xfe]), false),
         (|site| std::fs::remove_file(site.path("bob")).unwrap(), false),
         (|site| site.write("web", "basic_auth_users: ["), true),
         (|site| site.write("keys", "{"), true),
-        (|site| site.write("users", ""), true),
-        (|site| site.write("users", "users: ["), true),
-        (|site| site.write("users", "user: []"), true),
-        (|site| std::fs::remove_file(site.path("users")).unwrap(), true),
+        (|site| site.write("users", site.users([site.user("ann"), site.user("bob")]) + "]"), true),
+        (
+            |site| {
+                site.write(
+                    "users",
+                    json!({"user": [site.user("ann"), site.user("bob")]}).to_string(),
+                );
+            },
+            true,
+        ),
         (|site| site.write("users", site.users([site.user("ann"), json!({})])), false),
     ];
     for (at, (make, has_bob)) in mistakes.into_iter().enumerate() {
@@ -170,6 +177,44 @@ async fn removals_apply_despite_a_mistake_in_the_same_file() {
     assert!(!ann.has_right(crate::Right::Write));
     site.write("users", format!("users: [\n# {}\n{}", site.user("ann"), site.user("bob")));
     assert_eq!(accepted(&users).await, [false, false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn user_that_an_invalid_file_lacks_gets_a_retryable_error() {
+    let site = Site::new();
+    let (ann, bob) = (site.user("ann"), site.user("bob"));
+    let valid = site.users([ann.clone(), bob.clone()]);
+    // Each content of the file, and whether `bob` keeps access.
+    for (content, has_bob) in [
+        (None, false),
+        (Some(String::new()), false),
+        (Some("\n".to_owned()), false),
+        (Some("users: [".to_owned()), false),
+        (Some("user: []".to_owned()), false),
+        (Some(format!("users: [{bob} # {ann}")), true),
+        (Some(format!("users: [{bob}, {{name: eve, tenants: [ann]")), true),
+        (Some(valid.replacen("token_file", "tokn_file", 1)), true),
+        (Some(valid.replacen("\"name\"", "\"nme\"", 1)), true),
+    ] {
+        site.write("ann", OLD);
+        site.write("users", &valid);
+        let users = site.start();
+        let error_of = async |token| {
+            authenticate(&users, "authorization", &format!("Bearer {token}")).await.err()
+        };
+        match &content {
+            Some(text) => site.write("users", text),
+            None => std::fs::remove_file(site.path("users")).unwrap(),
+        }
+        assert_eq!(accepted(&users).await, [false, false, has_bob], "{content:?}");
+        assert_eq!(error_of(OLD).await, Some(ErrorKind::Unavailable), "{content:?}");
+        assert!(matches!(users.mistakes()[..], [Mistake::Settings(_)]), "{content:?}");
+        site.write("ann", NEW);
+        assert_eq!(accepted(&users).await, [false, false, has_bob], "{content:?}");
+        assert_eq!(error_of(OLD).await, Some(ErrorKind::Unauthenticated), "{content:?}");
+        site.write("users", &valid);
+        assert_eq!(accepted(&users).await, [false, true, true], "{content:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -25,6 +25,7 @@ mod settings;
 #[cfg(test)]
 mod tests;
 mod web;
+mod words;
 
 pub use authenticator::Authenticator;
 pub use config::{Config, JwtConfig, Section, UserConfig};

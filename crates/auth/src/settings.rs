@@ -1,20 +1,21 @@
 //! Reads the user entries, passwords and JWT settings, so that a mistake affects as little as possible.
 //!
-//! If a file becomes invalid, its previous values stay in effect, except for the users and
-//! credentials that are evidently gone from it.
+//! If a file becomes invalid, only the entries that it still contains stay in effect. An entry that
+//! may have been removed is *suspended*: its requests fail with an error that senders retry.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 use varve_runtime::Files;
 use varve_runtime::config::{parse, parse_settings};
 
 use crate::jwt::JwtValidator;
 use crate::web::is_bcrypt;
+use crate::words::Words;
 use crate::{Config, Identity, Section, UserConfig, WebConfig};
 
 /// The settings that are in effect.
@@ -22,8 +23,11 @@ use crate::{Config, Identity, Section, UserConfig, WebConfig};
 pub(crate) struct Settings {
     /// `basic_auth_users` of the web configuration.
     pub(crate) hashes: BTreeMap<String, String>,
+    /// The users of `hashes` whose passwords are suspended.
+    pub(crate) suspended_passwords: BTreeSet<String>,
     pub(crate) users: Vec<User>,
     pub(crate) jwt: Option<Arc<JwtValidator>>,
+    pub(crate) is_jwt_suspended: bool,
 }
 
 /// One entry of `users`.
@@ -32,6 +36,7 @@ pub(crate) struct User {
     pub(crate) key: UserKey,
     /// The last valid permissions. An entry without any still hides the later entries that match.
     pub(crate) identity: Option<Arc<Identity>>,
+    pub(crate) is_suspended: bool,
 }
 
 /// The keys of an entry that select its user or group.
@@ -48,7 +53,6 @@ pub(crate) struct UserKey {
 #[derive(Default, Deserialize)]
 struct ListedUsers {
     users: Vec<Value>,
-    jwt: Option<IgnoredAny>,
 }
 
 /// The part of an invalid web configuration file that shows who is still listed.
@@ -65,7 +69,8 @@ impl Settings {
         (web, section): (Option<&Path>, &Section),
         errors: &mut Vec<String>,
     ) -> Self {
-        let mut next = self.clone();
+        let mut next =
+            Self { suspended_passwords: BTreeSet::new(), is_jwt_suspended: false, ..self.clone() };
         if let Some(path) = web {
             errors.extend(next.read_passwords(files, path).err());
         }
@@ -100,50 +105,79 @@ impl Settings {
 
     /// Replaces the passwords. If the file is invalid, only its valid hashes and removals apply.
     fn read_passwords(&mut self, files: &mut Files, path: &Path) -> Result<(), String> {
-        let text = files.read_text(path)?;
-        let config = WebConfig::parse(&text, path).inspect_err(|_| {
-            let Ok(ListedPasswords { basic_auth_users }) = parse(&text) else {
-                let all = Vec::from_iter(std::mem::take(&mut self.hashes));
-                self.hashes = mentioned(&text, all, |(user, _)| user.clone()).into_iter().collect();
-                return;
-            };
+        let text = files.read_text(path).inspect_err(|_| self.salvage_passwords(""))?;
+        // A file is briefly empty while it is rewritten.
+        let config = match text.trim().is_empty() && !self.hashes.is_empty() {
+            true => Err(format!("the web configuration file {} is empty", path.display())),
+            false => WebConfig::parse(&text, path),
+        };
+        self.hashes = config.inspect_err(|_| self.salvage_passwords(&text))?.basic_auth_users;
+        Ok(())
+    }
+
+    /// Applies `text`, which is the content of an invalid web configuration file.
+    fn salvage_passwords(&mut self, text: &str) {
+        if let Some(ListedPasswords { basic_auth_users }) = parse_part(text) {
             let last_valid = |(user, hash): (String, String)| {
                 let hash = if is_bcrypt(&hash) { hash } else { self.hashes.get(&user)?.clone() };
                 Some((user, hash))
             };
             self.hashes = basic_auth_users.into_iter().filter_map(last_valid).collect();
-        })?;
-        self.hashes = config.basic_auth_users;
-        Ok(())
+        }
+        let words = Words::new(text);
+        let missing = self.hashes.iter().filter(|(user, hash)| !words.has_pair(user, hash));
+        self.suspended_passwords = missing.map(|(user, _)| user.clone()).collect();
     }
 
     /// Parses the users file. If it is invalid, only its valid entries and removals apply.
     fn read_users_file(&mut self, files: &mut Files, path: &Path) -> Result<Config, String> {
-        let text = files.read_text(path)?;
+        let text = files.read_text(path).inspect_err(|_| self.salvage_users(""))?;
         // A file is briefly empty while it is rewritten.
-        if text.is_empty() {
-            return Err(no_users(path));
-        }
-        parse_settings(&text, &[]).map(|settings| settings.value).map_err(|error| {
-            if let Ok(ListedUsers { users, jwt }) = parse(&text) {
-                let user = |entry: &Value| match UserConfig::deserialize(entry) {
-                    Ok(config) => Some(self.user(&config, &mut Vec::new())),
-                    Err(_) => Some(self.unchanged_user(UserKey::deserialize(entry).ok()?)),
-                };
-                self.users = users.iter().filter_map(user).collect();
-                self.jwt = jwt.and(self.jwt.take());
-            } else {
-                self.users = mentioned(&text, self.users.clone(), |user| user.key.mark());
+        let config = match text.trim().is_empty() {
+            true => Err(no_users(path)),
+            false => parse_settings(&text, &[])
+                .map_err(|error| format!("invalid auth file {}: {error}", path.display())),
+        };
+        config.map(|settings| settings.value).inspect_err(|_| self.salvage_users(&text))
+    }
+
+    /// Applies `text`, which is the content of an invalid users file.
+    fn salvage_users(&mut self, text: &str) {
+        let words = Words::new(text);
+        self.is_jwt_suspended = !words.has("jwt");
+        let Some(ListedUsers { users }) = parse_part(text) else {
+            for user in &mut self.users {
+                let is_listed = user.key.pairs().all(|(key, value)| words.has_pair(key, &value));
+                user.is_suspended = !is_listed;
             }
-            format!("invalid auth file {}: {error}", path.display())
-        })
+            return;
+        };
+        let user = |entry: &Value| match UserConfig::deserialize(entry) {
+            Ok(config) => Some(self.user(&config, &mut Vec::new())),
+            Err(_) => Some(self.unchanged_user(UserKey::deserialize(entry).ok()?)),
+        };
+        let listed = Vec::from_iter(users.iter().filter_map(user));
+        // An entry with a misspelled key is not listed, although its values are still in the file.
+        let is_damaged = |User { key, .. }: &&User| {
+            let is_successor = |User { key: new, .. }: &User| {
+                new == key
+                    || key.token_file.is_some()
+                        && key.token_file == new.token_file
+                        && !new.name.is_empty()
+            };
+            !listed.iter().any(is_successor) && key.pairs().all(|(_, value)| words.has(&value))
+        };
+        let damaged = self.users.iter().filter(is_damaged);
+        let suspended =
+            Vec::from_iter(damaged.map(|user| User { is_suspended: true, ..user.clone() }));
+        self.users = [listed, suspended].concat();
     }
 
     fn user(&self, config: &UserConfig, errors: &mut Vec<String>) -> User {
         let UserConfig { name, group, token_file, password_hash_file, .. } = config.clone();
         let key = UserKey { name, group, token_file, password_hash_file };
         match key.validate().and_then(|()| Identity::new(config)) {
-            Ok(identity) => User { key, identity: Some(Arc::new(identity)) },
+            Ok(identity) => User { key, identity: Some(Arc::new(identity)), is_suspended: false },
             Err(error) => {
                 errors.push(error);
                 self.unchanged_user(key)
@@ -158,17 +192,22 @@ impl Settings {
             [only] => Some(only),
             _ => self.users.iter().find(|user| user.key == key),
         };
-        User { identity: previous.and_then(|user| user.identity.clone()), key }
+        User { identity: previous.and_then(|user| user.identity.clone()), key, is_suspended: false }
     }
 }
 
 impl UserKey {
-    /// Returns the text by which the entry can be found in its file.
-    fn mark(&self) -> String {
-        match self.token_file.as_ref().or(self.password_hash_file.as_ref()) {
-            Some(path) => path.display().to_string(),
-            None => format!("{}{}", self.name, self.group),
-        }
+    /// Returns the keys that are set, each with its value.
+    fn pairs(&self) -> impl Iterator<Item = (&'static str, String)> {
+        let text =
+            |path: &Option<PathBuf>| path.iter().map(|path| path.display().to_string()).collect();
+        let pairs = [
+            ("name", self.name.clone()),
+            ("group", self.group.clone()),
+            ("token_file", text(&self.token_file)),
+            ("password_hash_file", text(&self.password_hash_file)),
+        ];
+        pairs.into_iter().filter(|(_, value)| !value.is_empty())
     }
 
     fn validate(&self) -> Result<(), String> {
@@ -184,21 +223,9 @@ impl UserKey {
     }
 }
 
-/// Returns the entries whose marks occur in `text`, which is not valid YAML. A text without any mark is
-/// a damaged file rather than an edit, and removes no entry.
-fn mentioned<T>(text: &str, entries: Vec<T>, mark: impl Fn(&T) -> String) -> Vec<T> {
-    let is_of_word = |c: char| c.is_alphanumeric() || "-_./@".contains(c);
-    let occurs = |entry: &T| {
-        let mark = mark(entry);
-        text.lines().filter(|line| !line.trim_start().starts_with('#')).any(|line| {
-            line.match_indices(mark.as_str()).any(|(at, _)| {
-                !line[..at].ends_with(is_of_word)
-                    && !line[at + mark.len()..].starts_with(is_of_word)
-            })
-        })
-    };
-    let (found, missing): (Vec<T>, Vec<T>) = entries.into_iter().partition(occurs);
-    if found.is_empty() { missing } else { found }
+/// Parses a part of an invalid file. An empty document shows nothing about the removal of entries.
+fn parse_part<T: Default + DeserializeOwned>(text: &str) -> Option<T> {
+    parse(text).ok().filter(|_| !text.trim().is_empty())
 }
 
 fn no_users(path: &Path) -> String {

@@ -96,14 +96,27 @@ async fn authentication_stays_enabled_once_a_user_is_added() {
     std::fs::write(&web, format!("basic_auth_users: {{ann: {hash}}}")).unwrap();
     later().await;
     assert!(authenticator.is_enabled());
-    // A file that is briefly empty must not disable authentication.
-    std::fs::write(&web, "").unwrap();
-    later().await;
-    assert!(authenticator.is_enabled());
-    assert_eq!(
-        authenticate(&authenticator, "authorization", &basic("ann", "sesame")).await,
-        Ok("ann".to_owned())
-    );
+    // No change disables authentication, and only a valid file makes a sender drop its samples.
+    let other = bcrypt::hash("other", 4).unwrap();
+    for (content, expected) in [
+        (Some(String::new()), Err(ErrorKind::Unavailable)),
+        (Some(format!("basic_auth_users: {{ann: '{hash}'")), Ok("ann".to_owned())),
+        (None, Err(ErrorKind::Unavailable)),
+        (Some(format!("basic_auth_users: {{ann: '{other}'")), Err(ErrorKind::Unavailable)),
+        (Some("basic_auth_users: {ann: plain}".to_owned()), Err(ErrorKind::Unavailable)),
+        (Some(format!("basic_auth_users: {{ann: {hash}}}")), Ok("ann".to_owned())),
+        (Some("basic_auth_users: {}".to_owned()), Err(ErrorKind::Unauthenticated)),
+        (Some(String::new()), Err(ErrorKind::Unauthenticated)),
+    ] {
+        match &content {
+            Some(text) => std::fs::write(&web, text).unwrap(),
+            None => std::fs::remove_file(&web).unwrap(),
+        }
+        later().await;
+        assert!(authenticator.is_enabled(), "{content:?}");
+        let result = authenticate(&authenticator, "authorization", &basic("ann", "sesame")).await;
+        assert_eq!(result, expected, "{content:?}");
+    }
 }
 
 #[test]
@@ -207,6 +220,24 @@ async fn jwt_cannot_impersonate_a_user_with_a_static_token() {
     let authenticator = Authenticator::new(None, section(&config.to_string())).unwrap().unwrap();
     let result = authenticate(&authenticator, "x-id-token", &signer.token("ES256", &claims)).await;
     assert_eq!(result, Err(ErrorKind::Forbidden), "the name of a disabled user stays reserved");
+}
+
+#[tokio::test(start_paused = true)]
+async fn jwt_is_suspended_if_an_invalid_file_has_no_issuer() {
+    let (dir, signer) = (tempfile::tempdir().unwrap(), Signer::new("one"));
+    let [keys, file] = ["keys.json", "users.yml"].map(|name| dir.path().join(name));
+    std::fs::write(&keys, json!({"keys": [signer.public()]}).to_string()).unwrap();
+    let jwt = json!({"key_file": keys, "issuer": "me", "audience": "varve"});
+    std::fs::write(&file, format!("jwt: {jwt}\n{USERS}")).unwrap();
+    let section = Section { file: Some(file.clone()), ..Section::default() };
+    let authenticator = Authenticator::new(None, section).unwrap().unwrap();
+    let claims = json!({"iss": "me", "aud": "varve", "exp": seconds(600), "sub": "ann"});
+    let token = signer.token("ES256", &claims);
+    for (start, expected) in [("#", Err(ErrorKind::Unavailable)), ("", Ok("ann".to_owned()))] {
+        std::fs::write(&file, format!("{start}jwt: {jwt}\n{USERS}]")).unwrap();
+        tokio::time::sleep(std::time::Duration::from_secs(6)).await;
+        assert_eq!(authenticate(&authenticator, "x-id-token", &token).await, expected);
+    }
 }
 
 #[tokio::test]

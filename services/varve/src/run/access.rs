@@ -52,7 +52,8 @@ fn mistake_problem(mistake: Mistake) -> ClusterProblem {
     let is_notice = matches!(mistake, Mistake::EmptyFile(_));
     let (impact, remedy) = match mistake {
         Mistake::Settings(_) => (
-            "users keep their last valid permissions, and the process would fail to restart",
+            "requests of users that are missing from the file fail, other users keep their last valid \
+             permissions, and a restart may fail",
             "fix the file, and verify it with `varve config check`",
         ),
         Mistake::Credential(_) => (
