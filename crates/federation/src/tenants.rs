@@ -16,7 +16,7 @@ impl ClusterConfig {
         self.kind != Kind::Varve
             || self.tenant.is_some()
             || self.headers.keys().any(names_tenant)
-            || self.url.contains("/tenant/")
+            || self.url.split_once("://").is_some_and(|(_, rest)| rest.contains("/tenant/"))
     }
 
     /// Returns whether `tenant` reads the cluster. `has_users` is true if authentication is enabled.
@@ -96,6 +96,25 @@ mod tests {
                     );
                 }
             }
+        }
+    }
+
+    #[test]
+    fn tenant_in_the_url_or_in_a_header_makes_a_varve_source_fixed() {
+        for (entry, is_fixed) in [
+            ("url: 'http://old/tenant/a'", true),
+            ("url: 'http://old/varve/tenant/a/'", true),
+            ("url: 'http://old', headers: {THANOS-TENANT: a}", true),
+            ("url: 'http://old', headers: {thanos-tenant: a}", true),
+            ("url: 'http://old/tenants/a'", false),
+            ("url: 'http://tenant/varve'", false),
+            ("url: 'http://old', headers: {x-team: a}", false),
+        ] {
+            let config: Config = parse(&format!("clusters: [{{{entry}}}]")).unwrap();
+            let cluster = &config.clusters[0];
+            assert!(cluster.belongs_to(TenantId::ANONYMOUS, true), "{entry}");
+            assert_eq!(cluster.belongs_to("b", true), !is_fixed, "{entry}");
+            assert_eq!(cluster.is_shared(false), is_fixed, "{entry}");
         }
     }
 
