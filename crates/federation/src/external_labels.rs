@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use varve_model::{Labels, Matcher};
+use varve_promql::label_match::allows_label;
 use varve_runtime::config;
 
 use crate::selector::{has_label, non_empty};
@@ -99,8 +100,7 @@ impl ExternalLabels {
 
     /// Returns whether the external label `name` passes all matchers on that name.
     fn satisfies(&self, name: &str, matchers: &[Matcher]) -> bool {
-        let mut on_label = matchers.iter().filter(|matcher| matcher.name() == name);
-        on_label.all(|matcher| matcher.matches(self.0.get(name)))
+        allows_label(matchers, name, self.0.get(name))
     }
 }
 

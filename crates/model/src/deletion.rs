@@ -23,6 +23,12 @@ impl Deletion {
         self.selectors.iter().any(|matchers| matchers.iter().all(is_match))
     }
 
+    /// Returns the [cost](Matcher::cost) of [`Self::matches`].
+    pub fn cost(&self, labels: &Labels) -> usize {
+        let costs = self.selectors.iter().flatten().map(|m| m.cost(labels.get(m.name())));
+        costs.fold(0, usize::saturating_add)
+    }
+
     /// Returns whether the deletion may apply to a series that matches all `matchers`.
     ///
     /// The check is conservative. It returns `false` only if a matcher with a known set of values

@@ -12,6 +12,7 @@ pub mod engine;
 mod eval;
 pub mod explain;
 pub mod functions;
+pub mod label_match;
 pub mod names;
 pub mod number;
 pub mod order;

@@ -47,5 +47,5 @@ pub use shutdown::{Shutdown, ShutdownToken};
 pub use simulation::SimScheduler;
 pub use task::spawn;
 pub use telemetry::{LogFormat, RateLimitedLog, init_tracing, parse_log_filter};
-pub use time_slice::TimeSlice;
+pub use time_slice::{TimeSlice, block_if_costly};
 pub use watchdog::{TaskFailure, TaskStatus, Watchdog, background_tasks};

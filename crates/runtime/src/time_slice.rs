@@ -9,16 +9,25 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Semaphore;
 
-use crate::blocking::{cores, needs_handover};
+use crate::blocking::{block_in_place, cores, needs_handover};
 
 /// Length of a slice.
 const LENGTH: Duration = Duration::from_millis(2);
 /// The cost between two readings of the clock.
 const COST_PER_READING: usize = 1 << 16;
+/// Maximum cost of work that [`block_if_costly`] runs on an async worker. It is small, because callers
+/// repeat such work for many values.
+const MAX_INLINE_COST: usize = 1 << 14;
 
 /// Permits to queue for an async worker, one per CPU core. Any number of long computations therefore
 /// delay another task by only a few slices.
 static QUEUED: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores()));
+
+/// Runs `work`, which cannot pause. If its cost is high, another thread takes over the async worker.
+#[inline]
+pub fn block_if_costly<T>(cost: usize, work: impl FnOnce() -> T) -> T {
+    if cost > MAX_INLINE_COST { block_in_place(work) } else { work() }
+}
 
 /// The current time slice of a computation.
 #[derive(Debug, Default)]

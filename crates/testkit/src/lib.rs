@@ -28,6 +28,7 @@ mod process_stats;
 mod proxy;
 pub mod servers;
 mod tier;
+mod worker;
 
 pub use bucket_proxy::{BucketProxy, BucketRequest, Fault};
 pub use container::Container;
@@ -38,6 +39,7 @@ pub use port::free_port;
 pub use process_stats::ProcessStats;
 pub use proxy::Proxy;
 pub use tier::{by_tier, cases, seed};
+pub use worker::assert_frees_worker;
 
 /// The roles that serve writes and queries. A compactor or a ruler would add background work.
 pub const SERVING_ROLES: &str = "distributor,ingester,querier,store-gateway";

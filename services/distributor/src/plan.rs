@@ -146,7 +146,10 @@ impl Planner<'_> {
     }
 
     fn remove_deleted(&self, labels: &Labels, raw: &mut RawSeries<'_>) {
-        for deletion in self.deleted.iter().filter(|deletion| deletion.matches(labels)) {
+        let matching = self.deleted.iter().filter(|deletion| {
+            varve_runtime::block_if_costly(deletion.cost(labels), || deletion.matches(labels))
+        });
+        for deletion in matching {
             raw.floats.retain(|sample| !deletion.range.contains(sample.time));
             raw.histograms.retain(|sample| !deletion.range.contains(sample.time));
             raw.exemplars.retain(|exemplar| !deletion.range.contains(exemplar.time));

@@ -6,7 +6,9 @@
 //! budget is exhausted, the query scans the file instead.
 
 use std::collections::HashSet;
+use std::future::poll_fn;
 use std::ops::{Range, RangeInclusive};
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, OnceLock};
 
@@ -17,8 +19,8 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use parquet::arrow::arrow_reader::{RowGroupSelection, RowSelection};
 use parquet::arrow::async_reader::ParquetRecordBatchStreamBuilder;
 use varve_model::{HashRange, Labels, Matcher};
-use varve_runtime::TimeSlice;
 use varve_runtime::memory::Lease;
+use varve_runtime::{TimeSlice, block_in_place};
 
 use super::budget::try_borrow;
 use super::column::DictionaryColumn;
@@ -34,6 +36,9 @@ use crate::{BlockError, Result};
 
 /// The number of series per cached page.
 const PAGE_ROWS: usize = 1024;
+/// Maximum product of the rows and columns that are decoded on an async worker. Decoding this many
+/// values takes a few milliseconds.
+const MAX_INLINE_VALUES: usize = 1 << 19;
 
 /// A label column of a page in which no series has that label. Series are sorted by metric name, so
 /// most label columns of a page are like this. All such columns share one array.
@@ -198,13 +203,20 @@ impl SeriesTable {
         .build()
         .map_err(|e| from_parquet(SERIES, e))?;
         let (mut stream, mut dictionaries) = (batches(SERIES, stream), HashSet::new());
-        for number in missing {
-            let Some(batch) = stream.try_next().await? else { break };
-            let (page, bytes) = Page::new(&batch, self.keeps_labels, &mut dictionaries)?;
-            self.lease.force(bytes as u64);
-            let _ = self.groups[group][number].set(page);
+        let mut fill = pin!(async move {
+            for number in missing {
+                let Some(batch) = stream.try_next().await? else { break };
+                let (page, bytes) = Page::new(&batch, self.keeps_labels, &mut dictionaries)?;
+                self.lease.force(bytes as u64);
+                let _ = self.groups[group][number].set(page);
+            }
+            Ok(true)
+        });
+        // Other queries wait for the lock, so a large fill hands over its worker instead of pausing.
+        match rows * metadata.num_columns() > MAX_INLINE_VALUES {
+            true => poll_fn(|context| block_in_place(|| fill.as_mut().poll(context))).await,
+            false => fill.await,
         }
-        Ok(true)
     }
 }
 

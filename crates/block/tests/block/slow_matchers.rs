@@ -53,3 +53,18 @@ fn slow_matchers_yield_in_all_reads() {
     let deletion = Deletion { version: u64::MAX, selectors: vec![slow], range: WINDOW };
     check(&reader.with_deletions([&deletion]), &[]);
 }
+
+#[test]
+fn large_fill_of_the_series_cache_occupies_no_worker() {
+    let series = |i: usize| {
+        let (name, value) = (format!("label_{}", i % 100), i.to_string());
+        common::floats(common::labels(&[("__name__", "m"), (&name, &value)]), &[1000], |_| 1.0)
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let block = common::write(dir.path(), WINDOW, &mut (0..8000).map(series).collect::<Vec<_>>());
+    varve_testkit::assert_frees_worker(move || {
+        let reader = common::reader(&block, dir.path());
+        let read = reader.select(vec![Matcher::equal("__name__", "m")], WINDOW).try_concat();
+        futures::executor::block_on(read).unwrap();
+    });
+}

@@ -1,6 +1,7 @@
 //! The difference between the labels that a remote engine sees and the labels that a part sees.
 
 use varve_model::{AccessMatchers, Matcher};
+use varve_promql::label_match::allows_label;
 use varve_promql::source::SourceLabel;
 
 use super::Dialect;
@@ -87,7 +88,7 @@ impl<'a> LabelRules<'a> {
             };
             match value {
                 None => stored.push(matcher.clone()),
-                Some(value) if matcher.matches(value) => {}
+                Some(value) if allows_label(std::slice::from_ref(matcher), name, value) => {}
                 Some(_) => stored.extend([has_label(name), Matcher::equal(name, "")]),
             }
         }

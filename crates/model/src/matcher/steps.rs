@@ -13,9 +13,9 @@ const BASE_COST: usize = 8;
 const BYTES_PER_COST: usize = 4;
 
 impl Matcher {
-    /// Returns the cost of [`Self::matches`] for `value`.
+    /// Returns an upper bound of the time of [`Self::matches`], in units of about ten nanoseconds.
     #[inline]
-    pub(crate) fn cost(&self, value: &str) -> usize {
+    pub fn cost(&self, value: &str) -> usize {
         match &self.strategy {
             MatchStrategy::Regex(automaton) if !value.is_empty() => {
                 automaton.cost_per_byte().saturating_mul(value.len() + 1)

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use varve_model::{Labels, Matcher};
 
+use crate::label_match::allows_label;
+
 /// A label that is added to all series of a source before any other processing. An existing value
 /// is either moved to `original_<name>` or overwritten. With an empty value, the series lack the label.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -55,19 +57,20 @@ impl SourceLabel {
 
     /// Returns whether the label's value satisfies the matchers on its name.
     pub fn can_match(&self, matchers: &[Matcher]) -> bool {
-        matchers.iter().all(|matcher| matcher.name() != self.name() || matcher.matches(&self.value))
+        allows_label(matchers, &self.name, &self.value)
     }
 
     /// Rewrites a selector for the source. Returns `None` if none of its series can match.
     pub fn rewrite(&self, matchers: &[Matcher]) -> Option<SourceSelector> {
+        if !self.can_match(matchers) {
+            return None;
+        }
         let mut rewritten = SourceSelector::default();
         for matcher in matchers {
             if self.moved() == Some(matcher.name()) {
                 rewritten.deferred.push(matcher.clone());
             } else if matcher.name() != &*self.name {
                 rewritten.matchers.push(matcher.clone());
-            } else if !matcher.matches(&self.value) {
-                return None;
             }
         }
         Some(rewritten)
@@ -121,6 +124,13 @@ mod tests {
 
     fn labels(pairs: &[(&str, &str)]) -> Labels {
         Labels::from_pairs(pairs.iter().copied()).expect("labels")
+    }
+
+    #[test]
+    fn slow_matcher_on_the_source_label_occupies_no_worker() {
+        let label = SourceLabel::new("region", &"1".repeat(100));
+        let slow = [Matcher::new(MatchOp::Regex, "region", ".*1.{1000}x").unwrap()];
+        varve_testkit::assert_frees_worker(move || assert_eq!(label.rewrite(&slow), None));
     }
 
     #[test]

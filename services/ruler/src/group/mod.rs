@@ -89,7 +89,10 @@ pub(crate) struct Shared {
 impl Shared {
     /// Compiles a group with this ruler's settings; see [`Group::new`].
     pub(crate) fn compile(&self, key: GroupKey, config: &GroupConfig) -> Result<Group, String> {
-        Group::new(key, config, &self.config, &self.storage.parse_options())
+        // A large group must not occupy an async worker.
+        varve_runtime::block_in_place(|| {
+            Group::new(key, config, &self.config, &self.storage.parse_options())
+        })
     }
 
     pub(crate) fn groups(&self) -> Arc<Groups> {

@@ -67,15 +67,19 @@ impl GroupRunner {
     /// Returns the earliest slot that can be repeated, and the rules of one batch that have missed it.
     fn next_repeat(&self, group: &Group, input: &LateInput<'_>) -> Option<(i64, Vec<usize>)> {
         self.finish_repeats(group);
-        let state = self.state.lock();
-        let ready_slot = |i: usize| {
-            let slot = state.rules[i].repeat.as_ref().filter(|at| !at.has_failed)?.slots.start;
-            (!input.awaits_repeat(i, slot)).then_some(slot)
+        let missed_slot =
+            |rule: &RuleState| Some(rule.repeat.as_ref().filter(|at| !at.has_failed)?.slots.start);
+        let (mut slots, batches): (Vec<Option<i64>>, _) = {
+            let state = self.state.lock();
+            (state.rules.iter().map(missed_slot).collect(), batches(&state))
         };
-        let slots: Vec<Option<i64>> = (0..state.rules.len()).map(ready_slot).collect();
+        // The matchers of a rule may be slow, so they run without the lock.
+        for (i, slot) in slots.iter_mut().enumerate() {
+            slot.take_if(|slot| input.awaits_repeat(i, *slot));
+        }
         let slot = slots.iter().flatten().copied().min()?;
         let selected = |batch: Range<usize>| batch.filter(|i| slots[*i] == Some(slot)).collect();
-        let rules = batches(&state).into_iter().map(selected).find(|at: &Vec<_>| !at.is_empty())?;
+        let rules = batches.into_iter().map(selected).find(|at: &Vec<_>| !at.is_empty())?;
         Some((slot, rules))
     }
 

@@ -10,6 +10,7 @@ use varve_model::{
 use varve_promql::parse::parse_expr_within;
 use varve_promql::source::Reservation;
 use varve_promql::value::{InstantSample, Value};
+use varve_runtime::block_in_place;
 use varve_template::{Data, Template};
 
 use super::Shared;
@@ -73,7 +74,24 @@ pub(super) fn reserve_buffers(
 impl Shared {
     /// Returns one alert condition per sample, with label and annotation templates expanded. Skips the
     /// conditions for which `accept` returns `false`.
+    ///
+    /// A template can run for a long time, so the expansion does not occupy an async worker.
     pub(crate) fn conditions(
+        &self,
+        scope: Scope<'_>,
+        rule: &Rule,
+        templates: (&Templates, &Templates),
+        samples: Vec<InstantSample>,
+        at: i64,
+        accept: impl FnMut(&Labels, &mut Condition) -> bool,
+    ) -> Result<Conditions, Error> {
+        if samples.is_empty() {
+            return Ok(Conditions::new());
+        }
+        block_in_place(|| self.expand_conditions(scope, rule, templates, samples, at, accept))
+    }
+
+    fn expand_conditions(
         &self,
         scope: Scope<'_>,
         rule: &Rule,

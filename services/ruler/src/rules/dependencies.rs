@@ -1,9 +1,11 @@
 //! Determines whether one rule reads the output of another. The order within a group, the waits for
 //! late rules and the stages of a backfill all use this relation.
 
-use varve_model::{METRIC_NAME, MatchOp, Matcher};
+use varve_model::{METRIC_NAME, MatchOp, Matcher, RequestMemory};
 use varve_promql::ast::{At, DurationExpr, Expr, ExprKind, Shift};
-use varve_promql::parse::{Options, parse_expr};
+use varve_promql::label_match::allows_label;
+use varve_promql::parse::{Options, parse_expr_within};
+use varve_runtime::block_in_place;
 
 use super::Rule;
 
@@ -49,7 +51,7 @@ impl Selector {
     /// Returns whether the selector can match a series with this label. An empty value means that the
     /// label is absent.
     pub(crate) fn allows(&self, name: &str, value: &str) -> bool {
-        super::output::allows(&self.matchers, name, value)
+        allows_label(&self.matchers, name, value)
     }
 
     /// Returns the selector for the native histograms from which the selected series can be converted.
@@ -126,9 +128,13 @@ impl Inputs {
 
 impl Rule {
     /// Returns the series that the rule reads. A rule keeps no syntax tree, so this parses the
-    /// expression.
+    /// expression. A large expression does not occupy an async worker.
     pub(crate) fn inputs(&self) -> Inputs {
-        let expr = parse_expr(&self.expr, &Options::all());
-        expr.map(|expr| Inputs::new(&expr, self.kind.has_queries())).unwrap_or_default()
+        let parse = |memory: &RequestMemory| {
+            let expr = parse_expr_within(&self.expr, &Options::all(), memory);
+            expr.map(|expr| Inputs::new(&expr, self.kind.has_queries())).unwrap_or_default()
+        };
+        let unlimited = RequestMemory::default();
+        unlimited.run_if_small(parse).unwrap_or_else(|| block_in_place(|| parse(&unlimited)))
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use varve_model::TenantId;
+use varve_runtime::block_in_place;
 
 use super::dependencies::Selector;
 use super::{Group, GroupKey};
@@ -49,6 +50,13 @@ impl RuleGraph {
             return Arc::clone(known);
         }
         let Some(reader) = self.groups.get(key) else { return Arc::default() };
+        // The search compares each selector with many rules.
+        let inputs = block_in_place(|| self.find_input_groups(reader));
+        self.inputs.lock().insert(key.clone(), Arc::clone(&inputs));
+        inputs
+    }
+
+    fn find_input_groups(&self, reader: &Group) -> InputGroups {
         let mut inputs = BTreeMap::new();
         for selector in reader.rules.iter().flat_map(|rule| rule.inputs().selectors) {
             for tenant in reader.sources.iter() {
@@ -62,9 +70,7 @@ impl RuleGraph {
                 }
             }
         }
-        let inputs: InputGroups = inputs.into_values().collect();
-        self.inputs.lock().insert(key.clone(), Arc::clone(&inputs));
-        inputs
+        inputs.into_values().collect()
     }
 }
 

@@ -1,6 +1,7 @@
 //! The labels that all series of a rule's output have, as far as its definition determines them.
 
 use varve_model::{Labels, METRIC_NAME, Matcher, is_metadata_label};
+use varve_promql::label_match::allows_label;
 
 use super::{Group, Kind, Rule};
 
@@ -36,24 +37,9 @@ impl Rule {
 
     /// Returns whether `selector` may match a series of the rule that has the name `metric`.
     pub(crate) fn may_match(&self, metric: &str, selector: &[Matcher]) -> bool {
-        allows(selector, METRIC_NAME, metric)
-            && self.fixed_labels().all(|(name, value)| allows(selector, name, value))
+        allows_label(selector, METRIC_NAME, metric)
+            && self.fixed_labels().all(|(name, value)| allows_label(selector, name, value))
     }
-}
-
-/// Returns whether `selector` can match a series with this label.
-///
-/// Callers compare a selector with all rules or senders, so a large pattern runs without delaying
-/// other tasks. An inexact result would make its rule wait for unrelated input.
-pub(super) fn allows(selector: &[Matcher], name: &str, value: &str) -> bool {
-    /// Maximum memory of a pattern that is matched on an async worker, in bytes.
-    const MAX_INLINE_PATTERN: usize = 48 << 10;
-    selector.iter().filter(|matcher| matcher.name() == name).all(|matcher| {
-        match matcher.set_matches().is_none() && matcher.memory() > MAX_INLINE_PATTERN {
-            true => varve_runtime::block_in_place(|| matcher.matches(value)),
-            false => matcher.matches(value),
-        }
-    })
 }
 
 impl Group {

@@ -8,10 +8,11 @@ use tokio::time::sleep;
 use varve_model::Labels;
 use varve_promql::source::{MemoryBudget, OverBudget};
 use varve_promql::value::{InstantSample, Value};
+use varve_testkit::assert_frees_worker;
 
 use super::world::{World, groups};
 use crate::discovery::Groups;
-use crate::rules::Kind;
+use crate::rules::{Kind, RuleGraph};
 
 /// A budget that records its calls.
 #[derive(Default)]
@@ -48,6 +49,39 @@ async fn template_queries_stay_reserved_until_their_template_is_expanded() {
 
     let expected = ["reserve", "reserve", "release", "release", "reserve", "release"];
     assert_eq!(*budget.0.lock(), expected);
+}
+
+#[test]
+fn templates_occupy_no_worker() {
+    let compiled =
+        groups(r#"{name: g, rules: [{alert: A, expr: up, labels: {a: '{{ match "a+" "b" }}'}}]}"#);
+    let mut world = None;
+    assert_frees_worker(move || {
+        let world = world.get_or_insert_with(|| World::new(1, Groups::default()));
+        let group = compiled.values().next().unwrap();
+        let rule = &group.rules[0];
+        let Kind::Alert { labels, annotations, .. } = &rule.kind else { panic!("not an alert") };
+        let sample =
+            InstantSample { labels: Labels::empty(), time_ms: 0, value: Value::Float(1.0) };
+        let (shared, templates) = (world.shared(1), (labels, annotations));
+        shared.conditions(group.scope(), rule, templates, vec![sample], 0, |_, _| true).unwrap();
+    });
+}
+
+#[test]
+fn dependency_analysis_occupies_no_worker() {
+    let large = groups(r#"{name: g, rules: [{record: a, expr: 'up{a=~"\\pL{50}"}'}]}"#);
+    assert_frees_worker(move || drop(large.values().next().unwrap().rules[0].inputs()));
+    let mut world = None;
+    let (key, group) = groups("{name: g, rules: [{record: a, expr: up}]}").pop_first().unwrap();
+    assert_frees_worker(move || {
+        let world = world.get_or_insert_with(|| World::new(1, Groups::default()));
+        world.shared(1).compile(key.clone(), &group.config).unwrap();
+    });
+    let small = Arc::new(groups("{name: g, rules: [{record: a, expr: up}]}"));
+    assert_frees_worker(move || {
+        RuleGraph::new(Arc::clone(&small)).input_groups(small.keys().next().unwrap());
+    });
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 use varve_model::{Deletion, MatchOp, Matcher, TimeRange};
+use varve_runtime::block_in_place;
 
 /// An active deletion: some blocks may still hold its samples.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -52,12 +53,32 @@ impl TryFrom<StoredDeletion> for ListedDeletion {
         let matcher = |(label, op, value): StoredMatcher| {
             let known = MatchOp::parse(&op)
                 .ok_or_else(|| format!("deletion {name}: unknown operator {op:?}"))?;
-            Matcher::new(known, &label, &value)
-                .map_err(|e| format!("invalid matcher in deletion {name}: {e}"))
+            let compile = || Matcher::new(known, &label, &value);
+            // A manifest can have many patterns, and a short pattern can take long to compile.
+            let is_regex = matches!(known, MatchOp::Regex | MatchOp::NotRegex);
+            let compiled = if is_regex { block_in_place(compile) } else { compile() };
+            compiled.map_err(|e| format!("invalid matcher in deletion {name}: {e}"))
         };
         let selector = |all: Vec<StoredMatcher>| all.into_iter().map(matcher).collect();
         let selectors = selectors.into_iter().map(selector).collect::<Result<_, String>>()?;
         let deletion = Deletion { version, selectors, range: TimeRange::new(start, end) };
         Ok(Self { id, deletion })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn compilation_of_patterns_occupies_no_worker() {
+        let (name, selectors) = (Ulid::nil().to_string(), [[("a", "=~", "a+b")]]);
+        let stored =
+            json!({"name": name, "start": 0, "end": 1, "version": 1, "selectors": selectors});
+        varve_testkit::assert_frees_worker(move || {
+            ListedDeletion::deserialize(&stored).unwrap();
+        });
     }
 }
