@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use varve_model::TenantId;
 use varve_model::date::CivilTime;
-use varve_model::shell::quote;
+use varve_model::shell::operand;
 use varve_runtime::config::HumanDuration;
 use varve_wire::v1::{TenantUsage, UnreachableNode};
 
@@ -133,7 +133,7 @@ pub async fn delete(
         "queries of tenant {tenant} are now rejected, and its data will be removed at {}; until \
          then, `varve tenants restore {}` cancels the deletion",
         deletion.purge_time(),
-        quote(tenant.as_str())
+        operand(tenant.as_str())
     ))
 }
 

@@ -6,6 +6,7 @@ use ulid::Ulid;
 use varve_bucket::Catalog;
 use varve_bucket::catalog::Damage;
 use varve_model::date::CivilTime;
+use varve_model::shell::{option, quote};
 use varve_model::{Error, ErrorKind, TenantId};
 
 use crate::Compactor;
@@ -19,6 +20,9 @@ const MAX_CLOCK_LEAD_MS: i64 = 600_000;
 /// Maximum number of shortened settings that a problem names.
 const MAX_NAMED_SETTINGS: usize = 5;
 
+/// The place of the flags that select the bucket in a remedy. No tenant name can contain it.
+const BUCKET_FLAGS: &str = "{bucket}";
+
 /// A problem that needs an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
@@ -28,10 +32,17 @@ pub struct Problem {
     pub summary: String,
     /// Its effect on users.
     pub impact: &'static str,
-    /// The suggested fix.
-    pub remedy: String,
+    /// The suggested fix, with [`BUCKET_FLAGS`] in its commands.
+    remedy: String,
     /// The alert whose runbook applies. Empty if the problem has no runbook.
     pub runbook: &'static str,
+}
+
+impl Problem {
+    /// Returns the suggested fix. Its commands select the bucket with `bucket_flags`.
+    pub fn remedy(&self, bucket_flags: &str) -> String {
+        self.remedy.replace(BUCKET_FLAGS, bucket_flags)
+    }
 }
 
 /// The work of a compactor since it started.
@@ -169,10 +180,11 @@ impl Compactor {
             summary,
             impact: "the longest retention is applied, so the bucket may keep more data than \
                      intended",
-            remedy: "give all compactors the same settings. The settings of a stopped compactor \
-                     apply for a day, unless you run: varve tools bucket apply-retention \
-                     --stopped NAME"
-                .to_owned(),
+            remedy: format!(
+                "give all compactors the same settings. The settings of a stopped compactor apply \
+                 for a day, unless you run on a node: varve tools bucket apply-retention \
+                 {BUCKET_FLAGS} --stopped NAME"
+            ),
         });
         let pending = self.pending_change().map(pending_change_problem);
         let (findings, node) = (self.findings.lock(), &self.node);
@@ -228,10 +240,8 @@ impl Compactor {
 }
 
 fn rebuild_remedy(tenant: &TenantId) -> String {
-    let tenant = varve_model::shell::quote(tenant.as_str());
-    format!(
-        "with the bucket settings of a node, run: varve tools bucket rebuild-catalog --tenants {tenant}"
-    )
+    let tenant = option("--tenants", tenant.as_str());
+    format!("run on a node: varve tools bucket rebuild-catalog {tenant} {BUCKET_FLAGS}")
 }
 
 fn pending_change_problem(PendingChange { settings, effective_ms }: PendingChange) -> Problem {
@@ -248,9 +258,10 @@ fn pending_change_problem(PendingChange { settings, effective_ms }: PendingChang
             names.join(", ")
         ),
         impact: "data beyond the new limits is then removed permanently",
-        remedy: "if the change is a mistake, revert it. To apply it now, run: varve tools bucket \
-                 apply-retention"
-            .to_owned(),
+        remedy: format!(
+            "if the change is a mistake, revert it. To apply it now, run on a node: varve tools bucket \
+             apply-retention {BUCKET_FLAGS}"
+        ),
     }
 }
 
@@ -263,10 +274,11 @@ pub fn damage_problems(catalog: &Catalog) -> Vec<Problem> {
             summary: format!("tenant {tenant} has {count} quarantined block(s)"),
             impact: "queries that need these blocks fail, unless they allow a partial result",
             remedy: format!(
-                "find them with `varve tools bucket ls --tenants {0}` and restore their files; \
-                 intact blocks are released automatically. To accept the loss, run: varve cluster \
-                 acknowledge-loss --tenant={0}",
-                varve_model::shell::quote(tenant.as_str())
+                "find them on a node with `varve tools bucket ls {} {BUCKET_FLAGS}` and restore their \
+                 files; intact blocks are released automatically. To accept the loss, run: varve \
+                 cluster acknowledge-loss --tenant={}",
+                option("--tenants", tenant.as_str()),
+                quote(tenant.as_str())
             ),
         },
         Damage::UnreadableCatalog(error) => Problem {

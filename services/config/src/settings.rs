@@ -93,6 +93,9 @@ pub struct Config {
     /// The value of `--retention`, which also overrides the default in a limits file.
     #[serde(skip)]
     pub retention_flag: Option<HumanDuration>,
+    /// The flags with which another command opens the same bucket, quoted for the shell.
+    #[serde(skip)]
+    pub bucket_flags: String,
     /// The variables that `--config-expand-env` expands.
     #[serde(skip)]
     pub variables: Variables,
@@ -239,6 +242,7 @@ impl Default for Config {
             compactor: Default::default(),
             ruler: Default::default(),
             retention_flag: None,
+            bucket_flags: String::new(),
             variables: Variables::default(),
         }
     }

@@ -121,7 +121,9 @@ impl Ruler {
         let (mut counts, mut ranked) = (BTreeMap::new(), Vec::new());
         for runner in self.supervisor.runners() {
             let GroupKey { tenant, name, each, .. } = &runner.group().key;
-            let each = each.as_ref().map(|each| format!(" for {}={:?}", each.label, each.value));
+            let each = each.as_ref().map(|each| {
+                format!(" for {}", varve_model::Matcher::equal(&each.label, &each.value))
+            });
             let group = format!("group {name:?}{} of tenant {tenant}", each.unwrap_or_default());
             for (rule, error) in runner.failing_rules() {
                 let count = counts.entry(tenant.clone()).or_insert(0_usize);

@@ -164,7 +164,7 @@ impl TenantManager {
             let message = format!(
                 "the deletion of tenant {tenant} was changed concurrently; check its state with \
                  `varve tenants show {}`",
-                varve_model::shell::quote(tenant.as_str())
+                varve_model::shell::operand(tenant.as_str())
             );
             return Err(Error::new(ErrorKind::Conflict, message));
         }

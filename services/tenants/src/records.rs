@@ -79,7 +79,7 @@ pub async fn check_not_deleted(bucket: &Bucket, tenant: &TenantId) -> Result<(),
         Some(DeletionState::Scheduled) => "is scheduled for deletion",
         Some(DeletionState::Purging | DeletionState::Deleted) => "was deleted",
     };
-    let name = varve_model::shell::quote(tenant.as_str());
+    let name = varve_model::shell::operand(tenant.as_str());
     let message =
         format!("tenant {tenant} {state}; restore it with `varve tenants restore {name}`");
     Err(Error::new(ErrorKind::Forbidden, message))

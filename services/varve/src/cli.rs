@@ -3,7 +3,7 @@
 //! Flags take precedence over `VARVE_*` environment variables, which take precedence over the
 //! configuration file.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
@@ -191,6 +191,28 @@ impl RunFlags {
         format!(" --config-file {}{expand}", varve_model::shell::quote(&path.to_string_lossy()))
     }
 
+    /// Returns the flags with which a suggested command opens the bucket of `config`. They contain no
+    /// value from the configuration file other than the data directory.
+    fn bucket_flags(&self, config: &Config) -> String {
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        let local = |path: &Path| absolute(path).to_string_lossy().into_owned();
+        let url =
+            |url: &String| if url.contains("://") { url.clone() } else { local(url.as_ref()) };
+        let is_default =
+            config.bucket.url.is_empty() && config.bucket.objstore_config_file.is_none();
+        let values = [
+            ("--config-file", self.config_file.as_deref().map(local)),
+            ("--objstore-config-file", self.objstore_config_file.as_deref().map(local)),
+            ("--bucket-url", self.bucket_url.as_ref().map(url)),
+            ("--data-dir", is_default.then(|| local(&config.data_dir))),
+        ];
+        let flags = values
+            .into_iter()
+            .filter_map(|(flag, value)| Some(varve_model::shell::option(flag, &value?)));
+        let expand = self.config_expand_env.then(|| "--config-expand-env".to_owned());
+        Vec::from_iter(flags.chain(expand)).join(" ")
+    }
+
     /// Returns the effective configuration and prints its warnings to standard error.
     pub(crate) fn config(&self) -> Result<Config, Failure> {
         let Settings { value: config, warnings } = self.load_config()?;
@@ -267,6 +289,7 @@ impl RunFlags {
         if let Some(filter) = &self.log {
             config.log.filter.clone_from(filter);
         }
+        config.bucket_flags = self.bucket_flags(&config);
         Ok(Settings { value: config, warnings })
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::fs;
+use std::process::Command;
 
 use varve_testkit::{Fault, SERVING_ROLES};
 use varve_tests::files::copy_dir;
@@ -155,7 +156,11 @@ fn catalog_without_its_leaves_is_reported_until_it_is_rebuilt() {
     varve.start();
 
     wait_for_problem(&varve, "the catalog of tenant t is damaged: t/catalog/leaf/");
-    tool(dir.path(), "varve", &["rebuild-catalog"]).expect("rebuild the catalog");
+    let status = varve.cluster(&["status"]).expect("read the status");
+    let remedy = status.lines().find_map(|line| line.split_once("run on a node: varve "));
+    let command = format!("\"$0\" {}", remedy.expect("the status has a command").1);
+    let output = Command::new("sh").args(["-c", &command, BINARY]).current_dir(dir.path()).output();
+    assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{command}: {output:?}");
     wait_for("the problem ends", TIMEOUT, || {
         varve.cluster(&["status"]).ok().filter(|status| !status.contains("is damaged"))
     });

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ulid::Ulid;
 use varve_model::format::UnsupportedFormat;
-use varve_model::shell::quote;
+use varve_model::shell::option;
 use varve_model::{Error, ErrorKind, TenantId};
 
 use crate::BucketError;
@@ -40,8 +40,8 @@ pub enum CatalogError {
     /// collected. If the version is the newest, the catalog is damaged.
     #[error(
         "{path} is missing, but catalog version {version} refers to it; if this error persists, \
-         run `varve tools bucket rebuild-catalog --tenants {}`",
-        quote(.tenant.as_str())
+         run `varve tools bucket rebuild-catalog {}` with the bucket settings of a node",
+        option("--tenants", .tenant.as_str())
     )]
     LeafMissing {
         /// The tenant that owns the catalog.

@@ -29,7 +29,8 @@ pub(super) fn check(
 ) {
     let values = |name: &str| -> BTreeSet<&str> { streams.iter().map(|s| s.label(name)).collect() };
     let join = |name: &str, values: BTreeSet<&str>| {
-        Vec::from_iter(values.iter().map(|value| format!("{name}={value:?}"))).join(", ")
+        Vec::from_iter(values.iter().map(|value| Matcher::equal(name, value).to_string()))
+            .join(", ")
     };
     let list = |name: &str| join(name, values(name));
     for (name, value) in options.external_labels.iter().filter(|(n, _)| !relabeling.drops(n)) {

@@ -110,9 +110,10 @@ impl Import {
             external.find(|(name, value)| !["", value].contains(&labels.get(name)))?;
         self.imported_labels(job, block, labels)?;
         Some(format!(
-            "the external label {name}={value:?} would replace the label of series such as {labels}, \
+            "the external label {} would replace the label of series such as {labels}, \
              and merge the series that differ only in {name}. To keep their labels, as remote write \
              does, import these blocks separately with --select {} --external-label {}={}",
+            Matcher::equal(name, value),
             quote(&selector([Matcher::equal(name, value)])),
             quote(name),
             quote(value)

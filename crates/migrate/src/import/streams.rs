@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use varve_model::shell::quote;
+use varve_model::shell::{option, quote};
 use varve_model::{TenantId, TimeRanges};
 
 use super::find::{BlockDir, MAX_SEARCHED_DIRS};
@@ -184,7 +184,7 @@ fn complete_blocks(
                  blocks at a higher level; {}",
                 match path.contains('/') {
                     true => "pass that directory as the source of another import".to_owned(),
-                    false => format!("import them separately with --tenant {}", quote(&path)),
+                    false => format!("import them separately with {}", option("--tenant", &path)),
                 }
             )),
             BlockDir::Unsearched(path) => plan.object(Consequence::OmittedDirectories, format!(

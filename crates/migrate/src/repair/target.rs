@@ -7,7 +7,7 @@ use reqwest::header::{CONTENT_ENCODING, CONTENT_TYPE, RETRY_AFTER};
 use reqwest::{Client, Response, StatusCode, Url};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
-use varve_model::shell::quote;
+use varve_model::shell::{option, quote};
 use varve_model::{Labels, METRIC_NAME, Series, with_causes};
 use varve_relabel::relabel;
 use varve_wire::prompb::{self, RequestV2};
@@ -72,7 +72,7 @@ impl Target {
 
     /// Returns the flags that select the cluster and the tenant in another command.
     pub(super) fn flags(&self) -> String {
-        let tenant = self.tenant.as_ref().map(|tenant| format!(" --tenant {}", quote(tenant)));
+        let tenant = self.tenant.as_ref().map(|tenant| format!(" {}", option("--tenant", tenant)));
         format!("--url {}{}", quote(&self.server), tenant.unwrap_or_default())
     }
 

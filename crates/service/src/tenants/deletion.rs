@@ -69,7 +69,7 @@ impl DeletedTenants {
         let message = format!(
             "tenant {tenant} was deleted; after its data has been removed, an administrator can \
              allow the name again with `varve tenants restore {}`",
-            varve_model::shell::quote(tenant.as_str())
+            varve_model::shell::operand(tenant.as_str())
         );
         Err(Error::new(ErrorKind::Forbidden, message))
     }
@@ -85,7 +85,7 @@ impl DeletedTenants {
             "tenant {tenant} is scheduled for deletion at {}Z; until then, an administrator can \
              cancel the deletion with `varve tenants restore {}`",
             CivilTime::from_unix(deletion.purge_at_ms / 1000),
-            varve_model::shell::quote(tenant.as_str())
+            varve_model::shell::operand(tenant.as_str())
         );
         Err(Error::new(ErrorKind::Forbidden, message))
     }

@@ -14,7 +14,7 @@ use varve_auth::AccessPolicy;
 use varve_bucket::BucketProblem;
 use varve_bucket::catalog::{Catalog, Receipt};
 use varve_cluster::{Cluster, Pool, Topology};
-use varve_compactor::{Compactor, Problem, damage_problems};
+use varve_compactor::{Compactor, damage_problems};
 use varve_config::{Config, Role};
 use varve_distributor::{Distributor, Overrides};
 use varve_ingester::Ingester;
@@ -284,17 +284,14 @@ impl ProcessAdmin {
             [failure, self.stale_address_problem(), bucket, cache, self.trace_export_problem()];
         let compactor = self.compactor.get().into_iter().flat_map(|compactor| compactor.problems());
         let damage = self.catalog.get().into_iter().flat_map(|catalog| damage_problems(catalog));
-        let compactor =
-            damage.chain(compactor).map(|Problem { group, summary, impact, remedy, runbook }| {
-                ClusterProblem {
-                    summary,
-                    impact: impact.to_owned(),
-                    remedy,
-                    group: group.to_owned(),
-                    runbook: runbook.to_owned(),
-                    ..Default::default()
-                }
-            });
+        let compactor = damage.chain(compactor).map(|problem| ClusterProblem {
+            remedy: problem.remedy(&self.config.bucket_flags),
+            summary: problem.summary,
+            impact: problem.impact.to_owned(),
+            group: problem.group.to_owned(),
+            runbook: problem.runbook.to_owned(),
+            ..Default::default()
+        });
         let tasks = self.cluster.get().into_iter().flat_map(|c| tasks::problems(&c.label()));
         own.into_iter()
             .flatten()
