@@ -5,6 +5,7 @@ use std::process::Command;
 
 use serde_json::Value;
 use varve_model::date::CivilTime;
+use varve_model::shell::{operand, option};
 use varve_runtime::{Clock, SystemClock};
 use varve_tests::http;
 use varve_tests::remote_write::{body, send, series};
@@ -134,6 +135,12 @@ fn commands_accept_short_addresses_and_dates_and_print_json() {
     assert_eq!(json(format!("tenants show anonymous {url}"))["tenants"][0]["tenant"], "anonymous");
     let blocks = json(format!("tools bucket ls --bucket-url {bucket} --tenants a,anonymous"));
     assert!(blocks[0]["tenant"] == "a" && blocks[1]["block"]["id"].is_string(), "{blocks}");
+
+    // A printed tenant name is not parsed as a flag.
+    let command = format!("tools bucket ls --bucket-url {bucket} {}", option("--tenants", "-h"));
+    assert!(run(dir, &command, 1)[1].contains("has no tenant -h"));
+    let [shown, _] = run(dir, &format!("tenants show {url} --json {}", operand("-h")), 0);
+    assert!(shown.contains("gracePeriodSeconds"), "{shown}");
 }
 
 #[test]
