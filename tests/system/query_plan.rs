@@ -11,16 +11,18 @@ use crate::BINARY;
 
 const SERIES: usize = 5;
 const SAMPLES: usize = 900;
-const QUERY: &str = "sum(rate(load[1m])) + sum(load) > bool 0";
+const QUERY: &str = "sum(rate(load[1m])) + sum(other) > bool 0";
 
 #[test]
 fn explain_estimates_match_analyze_measurements() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = Varve::new(BINARY, "varve", dir.path()).started();
     let client = Client::new("anonymous", std::time::Duration::from_secs(60));
-    let response =
-        client.write(&varve.write_url(), V1, long_request("load", (SERIES, SAMPLES), T0));
-    assert_eq!(response.status / 100, 2, "{}", response.body);
+    for metric in ["load", "other"] {
+        let response =
+            client.write(&varve.write_url(), V1, long_request(metric, (SERIES, SAMPLES), T0));
+        assert_eq!(response.status / 100, 2, "{}", response.body);
+    }
 
     check_plan(&varve, "recent");
     assert_selectors_share_reads(&varve);
@@ -55,7 +57,7 @@ fn later_selectors_are_prefetched_within_a_memory_limit() {
     let config = "querier: {reads: {max_memory_per_query: 1MiB}, sharding: {enabled: false}}\n";
     let varve = Varve::new(BINARY, "varve", dir.path()).config(config).started();
     let client = Client::new("anonymous", std::time::Duration::from_secs(60));
-    for (metric, series, bytes) in [("small", 2, 10), ("large", 60, 2000)] {
+    for (metric, series, bytes) in [("small", 2, 10), ("tiny", 2, 10), ("large", 60, 2000)] {
         let body = wide_request(metric, &random_label_values(series, bytes), (T0, 1.0));
         let response = client.write(&varve.write_url(), V1, body);
         assert_eq!(response.status / 100, 2, "{}", response.body);
@@ -63,7 +65,7 @@ fn later_selectors_are_prefetched_within_a_memory_limit() {
     for (query, is_read_twice) in [
         ("count(small) + count(large)", true),
         ("count(large) + count(small)", false),
-        ("count(small) + count(small offset 1s) * 30", false),
+        ("count(small) + count(tiny) * 30", false),
         ("count(large) + (count(large) - count(large)) + 2", false),
     ] {
         let data = analyzed(&varve, query, T0 / 1000 + 2);
@@ -83,7 +85,7 @@ fn analyzed(varve: &Varve, query: &str, time: i64) -> Value {
     response.json()["data"].take()
 }
 
-/// Asserts that identical selectors share one read.
+/// Asserts that overlapping selectors share one read.
 fn assert_selectors_share_reads(varve: &Varve) {
     let requests = |query: &str| {
         let data = analyzed(varve, query, T0 / 1000 + SAMPLES as i64);
@@ -92,10 +94,12 @@ fn assert_selectors_share_reads(varve: &Varve) {
     };
     let single = requests("load");
     assert!(single >= 1);
-    for query in ["load / (load + load)", "rate(load[5m]) + rate(load[5m])"] {
+    for query in
+        ["load / (load + load)", "rate(load[5m]) + rate(load[5m])", "load + load offset 1m"]
+    {
         assert_eq!(requests(query), single, "{query}");
     }
-    assert_eq!(requests("load + load offset 1m"), 2 * single);
+    assert_eq!(requests("load + load offset 5m"), 2 * single);
 }
 
 /// Returns the sum of a measured field over a plan node and its descendants.

@@ -25,7 +25,7 @@ impl SeriesSource for OverlappingSources {
     fn select(&self, select: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, Error>> {
         let (range, selection) = (select.selection.range, replicated_selection(&select.selection));
         let read = |source: &Arc<dyn SeriesSource>| {
-            let select = SelectRequest { selection: selection.clone(), ..select.clone() };
+            let select = select.rewritten(selection.clone(), |other| [replicated_selection(other)]);
             source.select(select).try_collect::<Vec<SeriesBatch>>()
         };
         let all = try_join_all(self.sources.iter().map(read));

@@ -25,11 +25,7 @@ impl<S: ?Sized> Subset<S> {
     }
 
     fn selections(&self, selection: &Selection) -> Vec<Selection> {
-        let narrowed = |part: &Vec<Matcher>| {
-            let matchers = selection.matchers.iter().chain(part).cloned().collect();
-            Selection { matchers, ..selection.clone() }
-        };
-        self.parts.iter().map(narrowed).collect()
+        self.parts.iter().map(|part| narrowed(selection, part)).collect()
     }
 
     fn selectors(&self, selectors: &[Vec<Matcher>]) -> Vec<Vec<Matcher>> {
@@ -37,10 +33,18 @@ impl<S: ?Sized> Subset<S> {
     }
 }
 
+fn narrowed(selection: &Selection, part: &[Matcher]) -> Selection {
+    let matchers = selection.matchers.iter().chain(part).cloned().collect();
+    Selection { matchers, ..selection.clone() }
+}
+
 impl SeriesSource for Subset<dyn SeriesSource> {
     fn select(&self, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, Error>> {
-        let select = |selection| self.source.select(SelectRequest { selection, ..request.clone() });
-        stream::select_all(self.selections(&request.selection).into_iter().map(select)).boxed()
+        let select = |part: &Vec<Matcher>| {
+            let selection = narrowed(&request.selection, part);
+            self.source.select(request.rewritten(selection, |other| [narrowed(other, part)]))
+        };
+        stream::select_all(self.parts.iter().map(select)).boxed()
     }
 
     fn count(&self, selection: Selection) -> BoxFuture<'static, Result<u64, Error>> {

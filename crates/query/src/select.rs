@@ -28,6 +28,8 @@ use crate::{Meter, Session};
 
 /// Maximum number of concurrent reads of the raw samples that replace rollups.
 const MAX_CONCURRENT_RAW_READS: usize = 8;
+/// Maximum number of selections that one read fetches concurrently.
+const MAX_CONCURRENT_FETCHES: usize = 4;
 /// Size of the parts after which a read yields, so that it can be canceled, in bytes.
 const BYTES_PER_YIELD: usize = 256 << 10;
 
@@ -78,8 +80,10 @@ impl Session {
             }
             let Account { budget, known, .. } = account;
             let extent = if columns.is_some() { Extent::Windows } else { Extent::Range };
-            let (result, _) = SelectResult::new(all, known, (range, extent), &budget).await?;
-            let result = Arc::new(result);
+            let fetches = vec![(all, range)];
+            let (mut results, _) =
+                SelectResult::of_fetches(fetches, |_, _| false, (known, extent), &budget).await?;
+            let result = Arc::new(results.remove(0));
             let options = ReadOptions { range, newest_only: false, budget: Arc::clone(&budget) };
             if columns.is_none()
                 && let Some(period) = result.rolled_up_period(&options).await?
@@ -120,23 +124,31 @@ impl Session {
         })
     }
 
-    /// Fetches the matching series without decoding their chunks.
+    /// Fetches the series of each selection without decoding their chunks. A series has the same raw
+    /// samples in all results, each of which also has the series of the other selections.
     pub(crate) async fn select_encoded(
         self: &Arc<Self>,
-        selection: &Selection,
+        selections: &[Selection],
         account: Account,
-    ) -> Result<SelectResult, Error> {
-        let (cache, key) =
-            (&self.reader.series_cache, SeriesKey::new(&self.tenant, selection, self.hash_range()));
+    ) -> Result<Vec<SelectResult>, Error> {
+        let cache = &self.reader.series_cache;
+        let key = SeriesKey::new(&self.tenant, selections, self.hash_range());
         let account = Account { known: cache.get(&key), ..account };
-        let responses = self.fetch(selection, &account).await?;
-        let (known, extent) = (Arc::clone(&account.known), (selection.range, Extent::Windows));
-        let (result, index) = SelectResult::new(responses, known, extent, &account.budget).await?;
+        let calls: Vec<_> = selections.iter().map(|one| self.fetch(one, &account)).collect();
+        let responses: Vec<_> =
+            stream::iter(calls).buffered(MAX_CONCURRENT_FETCHES).try_collect().await?;
+        let fetches = responses.into_iter().zip(selections.iter().map(|one| one.range)).collect();
+        let has_times_of = |a: usize, b: usize| selections[a].has_times_of(&selections[b]);
+        let known = (Arc::clone(&account.known), Extent::Windows);
+        let (results, index) =
+            SelectResult::of_fetches(fetches, has_times_of, known, &account.budget).await?;
         if !Arc::ptr_eq(&index, &account.known) {
             cache.insert(key, &index);
         }
-        self.reader.meter.add_series(result.series_count());
-        Ok(result)
+        self.reader
+            .meter
+            .add_series(results.iter().map(SelectResult::series_count).max().unwrap_or(0));
+        Ok(results)
     }
 
     /// Fetches the responses of all sources and reserves memory for them. Also fetches the raw

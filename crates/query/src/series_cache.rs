@@ -3,7 +3,7 @@
 //! An entry never becomes wrong, because the labels of a series ID never change. Sources still decide
 //! which series match, so new, deleted and expired series need no invalidation.
 
-use std::hash::BuildHasher;
+use std::hash::{BuildHasher, Hash, Hasher};
 use std::sync::Arc;
 
 use foldhash::quality::FixedState;
@@ -32,12 +32,19 @@ const MIN_LENGTH_MS: i64 = WINDOW_MS / 8;
 pub(crate) struct SeriesKey(TenantId, u64);
 
 impl SeriesKey {
-    pub(crate) fn new(tenant: &TenantId, selection: &Selection, hashes: HashRange) -> Self {
-        let Selection { matchers, range, .. } = selection;
-        let length = range.end.saturating_sub(range.start).max(MIN_LENGTH_MS).ilog2();
-        let period = range.end >> length.max(WINDOW_MS.ilog2());
-        let parts = (matchers, hashes.first(), hashes.last(), length, period);
-        Self(tenant.clone(), FixedState::default().hash_one(parts))
+    pub(crate) fn new<'a>(
+        tenant: &TenantId,
+        selections: impl IntoIterator<Item = &'a Selection>,
+        hashes: HashRange,
+    ) -> Self {
+        let mut hasher = FixedState::default().build_hasher();
+        (hashes.first(), hashes.last()).hash(&mut hasher);
+        for selection in selections {
+            let length = selection.length_ms().max(MIN_LENGTH_MS).ilog2();
+            let period = selection.range.end >> length.max(WINDOW_MS.ilog2());
+            (&selection.matchers, length, period).hash(&mut hasher);
+        }
+        Self(tenant.clone(), hasher.finish())
     }
 }
 

@@ -29,7 +29,7 @@ impl Service {
             selection: Selection::new(matchers.into(), range, Rollups::default()),
             budget: Arc::clone(&budget),
             reads: Arc::default(),
-            uses: 1,
+            overlap: None,
         };
         let evaluation = Evaluation::until(Instant::now() + self.limits_of(tenant).duration);
         let select = || sources.source(self, &evaluation).select(request.clone()).try_collect();

@@ -29,6 +29,7 @@ mod limits;
 mod lists;
 mod local;
 mod metrics;
+mod parts;
 mod querier;
 mod query_log;
 mod run;

@@ -22,6 +22,8 @@ fn aggregations_over_one_selector_agree_during_writes() {
         ("anonymous", "sum(load * 2) - scalar(count(load > 0)) - count(load)", 4),
         ("anonymous", "count(load) - scalar(count_values('v', load))", 0),
         ("anonymous|other", "sum(load) - count(load)", 0),
+        ("anonymous", "sum(load{team!='c'}) - sum(count_over_time(load[2h]))", 4),
+        ("anonymous|other", "sum(load{team!='c'}) - sum(count_over_time(load[1h]))", 0),
     ];
     let responses = std::thread::scope(|scope| {
         scope.spawn(|| {

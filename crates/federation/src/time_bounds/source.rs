@@ -24,16 +24,34 @@ pub(crate) struct BoundedSource {
 impl BoundedSource {
     /// Returns the source and the selection for each period that `selection` overlaps.
     fn reads(&self, selection: &Selection) -> Vec<(Arc<dyn SeriesSource>, Selection)> {
-        let read = |(range, stores): (TimeRange, &[usize])| {
-            let mut stores: Vec<_> =
-                stores.iter().map(|at| Arc::clone(&self.stores[*at])).collect();
-            let source: Arc<dyn SeriesSource> = match stores.len() {
-                0 | 1 => stores.pop()?,
-                _ => Arc::new(OverlappingSources {
-                    request: Arc::clone(&self.request),
-                    sources: stores,
-                }),
+        let read = |(stores, selection)| Some((self.source(stores)?, selection));
+        self.periods(selection).into_iter().filter_map(read).collect()
+    }
+
+    /// Returns the source and the request for each period that `request` overlaps.
+    fn requests(&self, request: &SelectRequest) -> Vec<(Arc<dyn SeriesSource>, SelectRequest)> {
+        let inner = |(stores, selection): (&[usize], Selection)| {
+            let in_stores = |other: &Selection| {
+                let periods = self.periods(other).into_iter();
+                periods.filter_map(|(own, selection)| (own == stores).then_some(selection))
             };
+            Some((self.source(stores)?, request.rewritten(selection, in_stores)))
+        };
+        self.periods(&request.selection).into_iter().filter_map(inner).collect()
+    }
+
+    /// Returns the source for the stores with the given indexes, if there are any.
+    fn source(&self, stores: &[usize]) -> Option<Arc<dyn SeriesSource>> {
+        let mut sources: Vec<_> = stores.iter().map(|at| Arc::clone(&self.stores[*at])).collect();
+        match sources.len() {
+            0 | 1 => sources.pop(),
+            _ => Some(Arc::new(OverlappingSources { request: Arc::clone(&self.request), sources })),
+        }
+    }
+
+    /// Returns the stores and the selection for each period that `selection` overlaps.
+    fn periods(&self, selection: &Selection) -> Vec<(&[usize], Selection)> {
+        let read = |range: TimeRange| {
             // A rollup window that contains a bound would include the samples of both periods.
             let mut rollups = selection.rollups.clone();
             let edges = [(range.start, selection.range.start), (range.end, selection.range.end)];
@@ -45,26 +63,29 @@ impl BoundedSource {
             }));
             // The kept samples show whether a window has samples beyond the bound.
             rollups.needs.samples |= range != selection.range;
-            Some((source, Selection { range, rollups, ..selection.clone() }))
+            Selection { range, rollups, ..selection.clone() }
         };
-        self.timeline.periods(selection.range).filter_map(read).collect()
+        self.timeline
+            .periods(selection.range)
+            .map(|(range, stores)| (stores, read(range)))
+            .collect()
     }
 }
 
 impl SeriesSource for BoundedSource {
     fn select(&self, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, Error>> {
-        let (reads, whole) = (self.reads(&request.selection), request.selection.range);
-        if let [(source, selection)] = &reads[..]
-            && selection.range == whole
+        let (reads, whole) = (self.requests(&request), request.selection.range);
+        if let [(source, inner)] = &reads[..]
+            && inner.selection.range == whole
         {
-            return source.select(request);
+            return source.select(inner.clone());
         }
-        let read = |(source, selection): (Arc<dyn SeriesSource>, Selection)| {
+        let read = |(source, inner): (Arc<dyn SeriesSource>, SelectRequest)| {
             // Rollup windows may extend beyond the selection, but not beyond a bound.
-            let TimeRange { start, end } = selection.range;
+            let TimeRange { start, end } = inner.selection.range;
             let start = if start == whole.start { i64::MIN } else { start };
             let period = TimeRange::new(start, if end == whole.end { i64::MAX } else { end });
-            let batches = source.select(SelectRequest { selection, ..request.clone() });
+            let batches = source.select(inner);
             async move { Ok::<_, Error>((period, batches.try_collect().await?)) }
         };
         let all = try_join_all(reads.into_iter().map(read).collect::<Vec<_>>());
@@ -83,8 +104,8 @@ impl SeriesSource for BoundedSource {
     }
 
     fn prefetch(&self, request: SelectRequest) {
-        for (source, selection) in self.reads(&request.selection) {
-            source.prefetch(SelectRequest { selection, ..request.clone() });
+        for (source, inner) in self.requests(&request) {
+            source.prefetch(inner);
         }
     }
 

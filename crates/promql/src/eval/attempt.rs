@@ -10,6 +10,7 @@ use varve_model::{Error, ErrorKind};
 use super::context::{Context, Environment};
 use super::delegated::{self, Delegation};
 use super::shard::{Coordinator, Days};
+use super::shared_reads::{SharedReads, Sharing};
 use super::{prefetch, result};
 use crate::ast::Expr;
 use crate::engine::Query;
@@ -30,6 +31,7 @@ pub(super) struct Strategy {
     pub(super) buffer_ranges: bool,
     /// The division by cluster or tenant, if the source has members.
     pub(super) delegation: Delegation,
+    pub(super) sharing: Sharing,
 }
 
 /// The change of strategy that an aborted attempt requires.
@@ -62,7 +64,7 @@ pub(super) async fn evaluate<'a>(
     (query, expr, plan): (&Query, &Expr, &Plan),
     mut strategy: Strategy,
 ) -> Result<(QueryValue, Context<'a>), Error> {
-    let mut first_error = None;
+    let (mut first_error, sharder) = (None, strategy.sharder.clone());
     loop {
         let ctx = Context::new(env, (query, plan), strategy.buffer_ranges);
         let error = match attempt(env, &ctx, (query, expr, plan), &strategy).await {
@@ -82,13 +84,25 @@ pub(super) async fn evaluate<'a>(
             }
             Some(Restart::WithGuestCheck) => strategy.delegation.checks_guests = true,
             Some(Restart::WithExactCounts) => strategy.delegation.counts_exactly = true,
+            // A shared read holds the series of several selectors at once, and can prevent sharding.
+            None if is_limit(&error)
+                && first_error.as_ref().is_none_or(is_limit)
+                && ctx.shared_reads.get().is_some_and(|reads| reads.has_unequal_selectors) =>
+            {
+                (strategy.sharing, first_error) = (Sharing::Equal, None);
+                strategy.sharder.clone_from(&sharder);
+            }
             // If the query is too large for the cautious strategy, the first error is more useful.
-            None if error.kind == ErrorKind::ExecutionLimit || error.kind.is_retryable() => {
+            None if is_limit(&error) || error.kind.is_retryable() => {
                 return Err(first_error.unwrap_or(error));
             }
             None => return Err(ctx.note_approximation(error)),
         }
     }
+}
+
+fn is_limit(error: &Error) -> bool {
+    error.kind == ErrorKind::ExecutionLimit
 }
 
 async fn attempt(
@@ -104,6 +118,10 @@ async fn attempt(
     {
         return Ok(value);
     }
+    let mut leaves = plan.leaves();
+    leaves.retain(|leaf| !delegated::covers(ctx, leaf.node_id));
+    ctx.shared_reads
+        .get_or_init(|| SharedReads::find(ctx.options, leaves, strategy.sharing, false));
     if let Some(sharder) = &strategy.sharder {
         let mut is_small = false;
         if strategy.split

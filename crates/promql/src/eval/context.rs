@@ -18,14 +18,15 @@ use super::profile::NodeProfile;
 use super::row::{Batch, Row};
 use super::sample_stats::{Counts, SampleStats};
 use super::shard::{Coordinator, Shard};
+use super::shared_reads::{SharedRead, SharedReads};
 use super::workers::Workers;
 use crate::annotations::{APPROXIMATED, Annotation, Annotations};
 use crate::classic::{self, Conversion};
 use crate::engine::{Cancel, EngineOptions, Query, ReadLimits};
 use crate::explain::Cost;
-use crate::plan::{CommonId, Leaf, NodeId, Occurrence, Plan, ScopeId};
+use crate::plan::{CommonId, NodeId, Occurrence, Plan, ScopeId};
 use crate::source::{
-    MemoryBudget, Rollups, SelectRequest, Selection, SeriesBatch, SeriesSource, StoredSeries,
+    MemoryBudget, SelectRequest, Selection, SeriesBatch, SeriesSource, StoredSeries,
 };
 use crate::value::QueryStats;
 
@@ -55,8 +56,9 @@ pub(crate) struct Context<'a> {
     counters: Arc<Counters>,
     sample_stats: Arc<SampleStats>,
     limits: ReadLimits,
-    /// The reads that several selectors share, keyed by the plan node of each selector.
-    shared_reads: Arc<HashMap<NodeId, SharedRead>>,
+    /// The reads that several selectors share. They are known once the members have evaluated
+    /// their parts.
+    pub(super) shared_reads: Arc<OnceLock<Arc<SharedReads>>>,
     /// Whether range functions buffer all of their output, so that series with equal labels can be
     /// merged.
     pub(crate) buffer_ranges: bool,
@@ -155,7 +157,7 @@ impl<'a> Context<'a> {
             counters: Arc::default(),
             sample_stats: Arc::new(SampleStats::new(plan.scopes.len())),
             limits: query.limits,
-            shared_reads: Arc::new(shared_reads(plan)),
+            shared_reads: Arc::default(),
             buffer_ranges,
             converts_histograms: plan.converts_histograms,
             restart: Arc::default(),
@@ -181,13 +183,9 @@ impl<'a> Context<'a> {
         Self { common_contexts, ..self }
     }
 
-    /// Converts this context to the context of a shard, which caches no results. A shared read is kept
-    /// until the shard ends, so that a restart sees the same samples.
-    pub(super) fn for_shard(self, shard: &'a Shard<'a>) -> Self {
-        let kept = |(id, read): (&NodeId, &SharedRead)| {
-            (*id, SharedRead { uses: usize::MAX, ..read.clone() })
-        };
-        let shared_reads = Arc::new(self.shared_reads.iter().map(kept).collect());
+    /// Converts this context to the context of a shard, which caches no results.
+    pub(super) fn for_shard(self, shard: &'a Shard<'a>, reads: &Arc<SharedReads>) -> Self {
+        let shared_reads = Arc::new(Arc::clone(reads).into());
         Self { shard: Some(shard), shared_reads, common_contexts: HashMap::new(), ..self }
     }
 
@@ -206,7 +204,11 @@ impl<'a> Context<'a> {
 
     /// Returns the first of the selectors that share a read with `selector`, and their number.
     pub(super) fn read_of(&self, selector: NodeId) -> (NodeId, usize) {
-        self.shared_reads.get(&selector).map_or((selector, 1), |read| (read.first, read.uses))
+        self.shared_read(selector).map_or((selector, 1), |read| (read.first, read.selectors))
+    }
+
+    fn shared_read(&self, selector: NodeId) -> Option<&SharedRead> {
+        self.shared_reads.get()?.get(selector)
     }
 
     /// Returns an error that aborts the evaluation and makes the query restart. If there are several
@@ -305,17 +307,16 @@ impl<'a> Context<'a> {
             .collect()
     }
 
-    /// Builds the storage request for a selector. Selectors that can share a read get the same
-    /// selection.
+    /// Builds the storage request for a selector.
     fn request(&self, node_id: NodeId, mut selection: Selection) -> SelectRequest {
-        let mut uses = 1;
-        if let Some(shared_reads) = self.shared_reads.get(&node_id) {
-            uses = shared_reads.uses;
-            selection.rollups = shared_reads.rollups.clone();
+        let mut overlap = None;
+        if let Some(read) = self.shared_read(node_id) {
+            overlap = Some(read.overlap.clone());
+            selection.rollups = read.rollups.clone();
         }
         let reads =
             self.profile(node_id).map(|profile| Arc::clone(&profile.reads)).unwrap_or_default();
-        SelectRequest { selection, budget: self.memory.budget_for(node_id), reads, uses }
+        SelectRequest { selection, budget: self.memory.budget_for(node_id), reads, overlap }
     }
 
     /// Returns the measured cost of a plan node, if the query enabled `analyze`.
@@ -476,36 +477,4 @@ fn resolutions(series: &StoredSeries) -> Resolutions {
         .filter_map(|range| Resolution::from_ms(range.end - range.start))
         .chain(has_raw.then_some(Resolution::Raw))
         .fold(Resolutions::default(), |all, resolution| all.union(resolution.into()))
-}
-
-/// A read that is shared by several selectors.
-#[derive(Clone)]
-struct SharedRead {
-    /// The plan node of the first selector.
-    first: NodeId,
-    uses: usize,
-    /// The combined rollup requirements of these selectors.
-    rollups: Rollups,
-}
-
-/// Finds the selectors with equal matchers and time ranges, and returns their shared reads by plan
-/// node.
-fn shared_reads(plan: &Plan) -> HashMap<NodeId, SharedRead> {
-    let leaves = plan.leaves();
-    if leaves.len() < 2 {
-        return HashMap::new();
-    }
-    let mut by_selection: HashMap<String, Vec<Leaf>> = HashMap::new();
-    for leaf in leaves {
-        let key = format!("{:?} {:?}", leaf.selection.range, leaf.selection.matchers);
-        by_selection.entry(key).or_default().push(leaf);
-    }
-    let mut all = HashMap::new();
-    for leaves in by_selection.into_values().filter(|leaves| leaves.len() > 1) {
-        let mut rollups = leaves[0].selection.rollups.clone();
-        leaves[1..].iter().for_each(|leaf| rollups.merge(&leaf.selection.rollups));
-        let read = SharedRead { first: leaves[0].node_id, uses: leaves.len(), rollups };
-        all.extend(leaves.iter().map(|leaf| (leaf.node_id, read.clone())));
-    }
-    all
 }

@@ -39,6 +39,7 @@ mod sample_stats;
 mod scalar;
 mod select;
 pub(crate) mod shard;
+mod shared_reads;
 mod smooth;
 mod stream;
 
@@ -150,6 +151,7 @@ pub(crate) async fn for_each_batch(
 ) -> Result<(), Error> {
     // These features replace or observe the stream of a node.
     let needs_stream = delegated::covers(ctx, node.id)
+        || shard::has_series(ctx, node)
         || ctx.buffer_ranges
         || ctx.common(node.id).is_some()
         || ctx.profile(node.id).is_some()
@@ -199,7 +201,7 @@ fn batches<'a>(ctx: &'a Context<'a>, node: &'a Node) -> BatchStream<'a> {
     if node.grid.steps == 0 {
         return empty();
     }
-    if let Some(rows) = delegated::rows(ctx, node) {
+    if let Some(rows) = delegated::rows(ctx, node).or_else(|| shard::series(ctx, node)) {
         return rows;
     }
     match &node.op {

@@ -12,10 +12,11 @@ use crate::source::Selection;
 /// recursively, so this prevents stack overflows.
 const MAX_PIPELINE_LENGTH: usize = 32;
 
-/// An aggregation that can be sharded by the series of one selector.
+/// A plan node that can be sharded by the series of one selector.
 pub(crate) struct Shardable<'a> {
     pub(crate) node: &'a Node,
-    pub(crate) aggregation: &'a Aggregation,
+    /// The node's aggregation, or `None` if the node is the selector or its range function.
+    pub(crate) aggregation: Option<&'a Aggregation>,
     /// The plan node of the selector.
     pub(crate) selector: NodeId,
     pub(crate) selection: Selection,
@@ -27,6 +28,11 @@ impl Plan {
     /// Returns the aggregations that can be sharded, in query order.
     pub(crate) fn shardable(&self) -> Vec<Shardable<'_>> {
         self.operators().into_iter().filter_map(Node::shardable).collect()
+    }
+
+    /// Returns the selectors and their range functions whose output series shards can return.
+    pub(crate) fn shardable_series(&self) -> Vec<Shardable<'_>> {
+        self.operators().into_iter().filter_map(Node::shardable_series).collect()
     }
 }
 
@@ -43,11 +49,9 @@ impl Node {
                 // A step-invariant input has other steps than the shard's aggregation.
                 _ if !has_constant_arguments(node) || matches!(node.op, Op::Invariant(_)) => break,
                 Flow::Stored => {
-                    let (selector, selection) = stored_selection(node)?;
                     joins.reverse();
-                    let shardable =
-                        Shardable { node: self, aggregation, selector, selection, joins };
-                    return (node.grid.steps > 0).then_some(shardable);
+                    let (aggregation, input) = (Some(&**aggregation), node.shardable_series()?);
+                    return Some(Shardable { node: self, aggregation, joins, ..input });
                 }
                 Flow::PerSeries(input) => input,
                 Flow::Join(join) if join.is_per_series() => {
@@ -63,6 +67,15 @@ impl Node {
             };
         }
         None
+    }
+
+    fn shardable_series(&self) -> Option<Shardable<'_>> {
+        let is_stored = matches!(self.flow(), Flow::Stored) && self.grid.steps > 0;
+        if !is_stored || !has_constant_arguments(self) {
+            return None;
+        }
+        let (selector, selection) = stored_selection(self)?;
+        Some(Shardable { node: self, aggregation: None, selector, selection, joins: Vec::new() })
     }
 }
 

@@ -6,6 +6,7 @@ mod batch;
 mod budget;
 mod labels;
 mod members;
+mod overlap;
 mod ranked;
 mod rollups;
 mod shards;
@@ -28,6 +29,7 @@ pub use self::budget::{MemoryBudget, OverBudget, Reservation, unlimited_budget};
 pub(crate) use self::labels::Rank;
 pub use self::labels::{SeriesLabels, SharedLabels};
 pub use self::members::{Delegate, Guests, Member, PartOutputs};
+pub use self::overlap::{Overlap, overlap_classes};
 pub use self::ranked::{RankedLabels, Ranker};
 pub use self::rollups::{Ranges, Rollups};
 pub use self::shards::{MAX_SHARD_REQUEST_BYTES, ShardOutput, ShardPlan, ShardTask, Sharder};
@@ -39,8 +41,8 @@ pub(crate) use self::without_labels::WithoutLabels;
 
 /// The samples that a selector needs.
 ///
-/// Selectors with equal selections share one read. This type must therefore contain everything that
-/// can affect the data returned by storage.
+/// One read can serve several selections. This type must therefore contain everything that can
+/// affect the data returned by storage.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Selection {
     /// The label matchers. A series must match all of them.
@@ -69,9 +71,31 @@ pub struct SelectRequest {
     pub budget: Arc<dyn MemoryBudget>,
     /// Counters for the storage requests and bytes of this read.
     pub reads: Arc<ReadStats>,
-    /// Number of selectors in the query, including this one, that request the same series and time
-    /// range. A single read can serve all of them.
-    pub uses: usize,
+    /// The selects of the query, including this one, that must see the same samples. `None` if no
+    /// other select overlaps this one.
+    pub overlap: Option<Overlap>,
+}
+
+impl SelectRequest {
+    /// Returns the request for `selection` to an inner source. `rewrite` returns the selections that
+    /// the same source receives for an overlapping select.
+    #[must_use]
+    pub fn rewritten<I: IntoIterator<Item = Selection>>(
+        &self,
+        selection: Selection,
+        rewrite: impl Fn(&Selection) -> I,
+    ) -> Self {
+        let overlap = self.overlap.as_ref().map(|overlap| Overlap {
+            selections: overlap.selections.iter().flat_map(rewrite).collect(),
+            ..overlap.clone()
+        });
+        Self {
+            selection,
+            budget: Arc::clone(&self.budget),
+            reads: Arc::clone(&self.reads),
+            overlap,
+        }
+    }
 }
 
 /// Counters for the storage requests and bytes of one or more selects.

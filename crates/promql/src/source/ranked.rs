@@ -97,7 +97,13 @@ impl RankedLabels {
 
     /// Returns whether any set has a label with this name.
     pub fn has_label(&self, name: &str) -> bool {
-        self.names.binary_search_by(|(other, _)| (**other).cmp(name)).is_ok()
+        !self.pair_ids(name).is_empty()
+    }
+
+    /// Returns the IDs of the pairs with this name.
+    pub fn pair_ids(&self, name: &str) -> Range<u32> {
+        let found = self.names.binary_search_by(|(other, _)| (**other).cmp(name));
+        found.map_or(0..0, |at| self.names[at].1.clone())
     }
 
     pub(super) fn is_metadata(&self, id: u32) -> bool {

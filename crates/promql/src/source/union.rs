@@ -29,9 +29,8 @@ impl Union {
     ) -> impl Iterator<Item = (&SourceLabel, &Arc<dyn SeriesSource>, SourceSelector, Selection)>
     {
         self.0.iter().filter_map(|(label, source)| {
-            let rewritten = label.rewrite(&selection.matchers)?;
-            let matchers = rewritten.matchers.clone().into();
-            Some((label, source, rewritten, Selection { matchers, ..selection.clone() }))
+            let (rewritten, selection) = rewrite(label, selection)?;
+            Some((label, source, rewritten, selection))
         })
     }
 }
@@ -41,7 +40,7 @@ impl SeriesSource for Union {
         let all = self.matching_sources(&request.selection).map(
             |(label, source, rewritten, selection)| {
                 let (label, rewritten) = (label.clone(), Arc::new(rewritten));
-                let batches = source.select(SelectRequest { selection, ..request.clone() });
+                let batches = source.select(inner_request(&request, &label, selection));
                 let label_batch = move |batch: Result<SeriesBatch, Error>| {
                     let (label, rewritten) = (label.clone(), Arc::clone(&rewritten));
                     Ok(SeriesBatch::lazy({
@@ -57,8 +56,8 @@ impl SeriesSource for Union {
     }
 
     fn prefetch(&self, request: SelectRequest) {
-        for (_, source, _, selection) in self.matching_sources(&request.selection) {
-            source.prefetch(SelectRequest { selection, ..request.clone() });
+        for (label, source, _, selection) in self.matching_sources(&request.selection) {
+            source.prefetch(inner_request(&request, label, selection));
         }
     }
 
@@ -80,6 +79,17 @@ impl SeriesSource for Union {
         }
         .boxed()
     }
+}
+
+/// Returns the selector and the selection for the source with `label`, unless it cannot match.
+fn rewrite(label: &SourceLabel, selection: &Selection) -> Option<(SourceSelector, Selection)> {
+    let rewritten = label.rewrite(&selection.matchers)?;
+    let matchers = rewritten.matchers.clone().into();
+    Some((rewritten, Selection { matchers, ..selection.clone() }))
+}
+
+fn inner_request(outer: &SelectRequest, label: &SourceLabel, inner: Selection) -> SelectRequest {
+    outer.rewritten(inner, |other| rewrite(label, other).map(|(_, selection)| selection))
 }
 
 /// Adds the source label to a batch and removes the series that fail the deferred matchers.

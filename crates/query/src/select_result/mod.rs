@@ -1,6 +1,7 @@
 //! The series that match one selector, collected from all sources (ingesters and store-gateways)
 //! and grouped by rank. Chunks stay in their column batches until they are decoded.
 
+mod filter;
 mod reader;
 mod responses;
 mod rollups;
@@ -32,6 +33,8 @@ const ROW_WORK: usize = 32;
 const TARGET_BATCHES: usize = 8;
 /// Minimum number of samples in a batch. A smaller batch is not worth another thread.
 const MIN_BATCH_SAMPLES: usize = 1 << 13;
+/// The rank of a series whose samples another fetch has returned too.
+const SUPERSEDED: u32 = u32::MAX;
 
 /// The position of a series in the responses: the index of its part, and its index in that part.
 type Location = (u32, u32);
@@ -42,13 +45,20 @@ type Location = (u32, u32);
 /// order makes these results reproducible.
 pub(crate) struct SelectResult {
     pub(crate) labels: SharedLabels,
+    raw: Arc<RawSeries>,
+    /// The rollups of the same series, if any were read.
+    rollups: Option<Arc<RollupSeries>>,
+    /// The cost of decoding each rank, as an equivalent number of floats. 0 if the result lacks the series.
+    costs: Vec<u32>,
+    _costs_charge: Reservation,
+}
+
+/// The raw chunks of one read, which the results of its selectors share.
+struct RawSeries {
     batches: Vec<ChunkBatch>,
     /// The locations in `batches`, by rank.
-    raw: Lists<Location>,
-    /// The rollups of the same series, if any were read.
-    rollups: Option<RollupSeries>,
-    /// The cost of decoding each rank, as an equivalent number of floats. 0 if no source returned the series.
-    costs: Vec<u32>,
+    locations: Lists<Location>,
+    /// The reservations for all responses of the read.
     _charges: Vec<Reservation>,
     /// A pool of idle chunk mergers. Each merger caches decoded timestamps, which later batches can
     /// reuse.
@@ -56,56 +66,76 @@ pub(crate) struct SelectResult {
 }
 
 impl SelectResult {
-    /// Groups the responses by label set. `extent` determines how rollup windows at the ends of
-    /// `range` are handled. `known` must be the index that the requests listed.
+    /// Groups the responses of one or more fetches by label set, and returns a result for each fetch.
+    /// All results have the same raw samples of all series, and only their own rollups.
+    ///
+    /// `extent` determines how rollup windows at the ends of a fetch's range are handled. `known` must
+    /// be the index that the requests listed. `has_times_of` returns whether the fetch with the first
+    /// index has all times of the second.
     ///
     /// Also returns the index for the next select, which is `known` unless the series have changed.
-    pub(crate) async fn new(
-        responses: SelectResponses,
-        known: Arc<SeriesIndex>,
-        (range, extent): (TimeRange, Extent),
+    pub(crate) async fn of_fetches(
+        fetches: Vec<(SelectResponses, TimeRange)>,
+        has_times_of: impl Fn(usize, usize) -> bool,
+        (known, extent): (Arc<SeriesIndex>, Extent),
         budget: &Arc<dyn MemoryBudget>,
-    ) -> Result<(Self, Arc<SeriesIndex>), Error> {
-        let grouping = Reservation::new(budget, responses.series() as usize * GROUPING_BYTES)?;
-        let SelectResponses { raw: mut batches, rollups, resolutions, late, mut charges } =
-            responses;
-        charges.push(grouping);
+    ) -> Result<(Vec<Self>, Arc<SeriesIndex>), Error> {
+        let series: u64 = fetches.iter().map(|(responses, _)| responses.series()).sum();
+        let mut charges = vec![Reservation::new(budget, series as usize * GROUPING_BYTES)?];
+        let (mut batches, mut rollups, mut plans) = (Vec::new(), Vec::new(), Vec::new());
+        for (fetch, (responses, range)) in fetches.into_iter().enumerate() {
+            plans.push((responses.resolutions, responses.rollups.len(), responses.late, range));
+            batches.extend(responses.raw.into_iter().map(|batch| (fetch, batch)));
+            rollups.extend(responses.rollups);
+            charges.extend(responses.charges);
+        }
         // Responses from blocks arrive in any order. Sort them by time now, so that the chunks of
         // most series are already in order when they are merged.
-        batches.sort_by_key(|batch| {
+        batches.sort_by_key(|(_, batch)| {
             batch.columns().chunks.items().first().map(|chunk| chunk.min_time)
         });
+        let (origins, batches): (Vec<_>, Vec<_>) = batches.into_iter().unzip();
         let (rollup_labels, mut rollup_ranks) = distinct_labels(&rollups).await?;
-        let Resolved { index, batches: ranks, others } =
+        let Resolved { index, batches: mut ranks, others } =
             known.resolve(&batches, &rollup_labels, budget).await?;
+        rollup_ranks.iter_mut().flatten().for_each(|rank| *rank = others[*rank as usize]);
         let reserved = Arc::new(Reservation::new(budget, index.labels.memory())?);
         let labels = SharedLabels { ranked: Arc::clone(&index.labels), reserved };
 
         let count = labels.ranked.count();
-        let mut costs = vec![0_u32; count];
-        let mut add_cost = |rank: u32, cost: usize| {
-            let total = &mut costs[rank as usize];
-            *total = total.saturating_add(u32::try_from(cost.max(1)).unwrap_or(u32::MAX));
-        };
+        if plans.len() > 1 {
+            let is_raw = |fetch: usize| plans[fetch].0.is_raw();
+            let supersedes = |a, b| a != b && is_raw(a) && is_raw(b) && has_times_of(a, b);
+            mark_superseded(count, (&origins, &mut ranks), supersedes);
+        }
+        let mut raw_costs = vec![0_u32; count];
         for (batch, ranks) in batches.iter().zip(&ranks) {
             for (chunks, rank) in batch.columns().chunks.iter().zip(ranks) {
-                add_cost(*rank, chunks.iter().map(|c| decode_cost(c.kind, c.count)).sum());
+                let cost = chunks.iter().map(|c| decode_cost(c.kind, c.count)).sum();
+                add_cost(&mut raw_costs, *rank, cost);
             }
         }
-        for (rollup, rank) in rollups.iter().flatten().zip(rollup_ranks.iter_mut().flatten()) {
-            *rank = others[*rank as usize];
-            add_cost(*rank, rollups::rollup_cost(rollup));
+        let (locations, mergers) = (by_rank(count, &ranks), Mutex::default());
+        let raw = Arc::new(RawSeries { batches, locations, _charges: charges, mergers });
+
+        let mut results = Vec::with_capacity(plans.len());
+        let (mut rollups, mut rollup_ranks) = (rollups.into_iter(), rollup_ranks.into_iter());
+        let all_costs = std::iter::repeat_n(raw_costs, plans.len());
+        for ((resolutions, parts, late, range), mut costs) in plans.into_iter().zip(all_costs) {
+            let _costs_charge = Reservation::new(budget, size_of_val(&*costs))?;
+            let own: Vec<_> = rollups.by_ref().take(parts).collect();
+            let ranks: Vec<_> = rollup_ranks.by_ref().take(parts).collect();
+            for (rollup, rank) in own.iter().flatten().zip(ranks.iter().flatten()) {
+                add_cost(&mut costs, *rank, rollups::rollup_cost(rollup));
+            }
+            let rollups = (parts > 0).then(|| {
+                let own = (own, by_rank(count, &ranks));
+                Arc::new(RollupSeries::new(own, &resolutions, late, (range, extent)))
+            });
+            let (labels, raw) = (labels.clone(), Arc::clone(&raw));
+            results.push(Self { labels, raw, rollups, costs, _costs_charge });
         }
-        let rollups = (!rollups.is_empty()).then(|| {
-            RollupSeries::new(
-                (rollups, by_rank(count, &rollup_ranks)),
-                &resolutions,
-                late,
-                (range, extent),
-            )
-        });
-        let (raw, mergers) = (by_rank(count, &ranks), Mutex::default());
-        Ok((Self { labels, batches, raw, rollups, costs, _charges: charges, mergers }, index))
+        Ok((results, index))
     }
 
     /// Returns whether the result has no rollups.
@@ -177,13 +207,39 @@ impl SelectResult {
     }
 }
 
+/// Marks the series of each part that an earlier fetch supersedes, so that their samples need no merge.
+/// `origins` has the fetch of each part.
+fn mark_superseded(
+    count: usize,
+    (origins, ranks): (&[usize], &mut [Vec<u32>]),
+    supersedes: impl Fn(usize, usize) -> bool,
+) {
+    let mut first_fetch = vec![usize::MAX; count];
+    for (fetch, ranks) in origins.iter().zip(&*ranks) {
+        for rank in ranks {
+            let first = &mut first_fetch[*rank as usize];
+            *first = (*first).min(*fetch);
+        }
+    }
+    for (fetch, ranks) in origins.iter().zip(ranks) {
+        let is_superseded = |rank: &&mut u32| supersedes(first_fetch[**rank as usize], *fetch);
+        ranks.iter_mut().filter(is_superseded).for_each(|rank| *rank = SUPERSEDED);
+    }
+}
+
+fn add_cost(costs: &mut [u32], rank: u32, cost: usize) {
+    if rank != SUPERSEDED {
+        let total = &mut costs[rank as usize];
+        *total = total.saturating_add(u32::try_from(cost.max(1)).unwrap_or(u32::MAX));
+    }
+}
+
 /// Groups locations by rank. `ranks` has one list for each part.
 fn by_rank(count: usize, ranks: &[Vec<u32>]) -> Lists<Location> {
     let parts = (0..).zip(ranks);
-    Lists::grouped(
-        count,
-        parts.flat_map(|(part, ranks)| (0..).zip(ranks).map(move |(at, rank)| (*rank, (part, at)))),
-    )
+    let locations =
+        parts.flat_map(|(part, ranks)| (0..).zip(ranks).map(move |(at, rank)| (*rank, (part, at))));
+    Lists::grouped(count, locations.filter(|(rank, _)| *rank != SUPERSEDED))
 }
 
 /// Yields to the runtime, so that a canceled read can stop.

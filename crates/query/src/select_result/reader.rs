@@ -68,14 +68,17 @@ impl SeriesReader for ResultReader {
     fn read(&mut self, mut floats: FloatSamples) -> Result<Option<StoredSeries>, Error> {
         let Self { result, reserved, .. } = self;
         let merger =
-            self.merger.get_or_insert_with(|| result.mergers.lock().pop().unwrap_or_default());
+            self.merger.get_or_insert_with(|| result.raw.mergers.lock().pop().unwrap_or_default());
         while let Some(rank) = self.ranks.next() {
             if rank.is_multiple_of(PREFETCH_SERIES) {
                 prefetch(result, rank..self.ranks.end.min(rank + PREFETCH_SERIES));
             }
+            if result.costs[rank] == 0 {
+                continue;
+            }
             let mut chunks: SmallVec<_, 10> = SmallVec::new();
-            for (batch, series) in result.raw.get(rank) {
-                chunks.extend(result.batches[*batch as usize].chunks(*series as usize));
+            for (batch, series) in result.raw.locations.get(rank) {
+                chunks.extend(result.raw.batches[*batch as usize].chunks(*series as usize));
             }
             let count: usize = chunks.iter().map(|chunk| chunk.count as usize).sum();
             if count > self.capacity {
@@ -103,7 +106,7 @@ impl SeriesReader for ResultReader {
                 return Ok(Some(StoredSeries { labels, floats, histograms, windows }));
             }
         }
-        result.mergers.lock().extend(self.merger.take());
+        result.raw.mergers.lock().extend(self.merger.take());
         Ok(None)
     }
 
@@ -132,9 +135,9 @@ fn newest_range(chunks: &[ChunkRef<'_>], range: TimeRange) -> TimeRange {
 /// batches, so each series would otherwise wait for memory several times in a row.
 fn prefetch(result: &SelectResult, ranks: Range<usize>) {
     let mut all: SmallVec<_, { 2 * PREFETCH_SERIES }> = SmallVec::new();
-    for rank in ranks {
-        for (batch, series) in result.raw.get(rank) {
-            let columns = result.batches[*batch as usize].columns();
+    for rank in ranks.filter(|rank| result.costs[*rank] > 0) {
+        for (batch, series) in result.raw.locations.get(rank) {
+            let columns = result.raw.batches[*batch as usize].columns();
             all.push((columns, columns.chunks.get(*series as usize)));
         }
     }

@@ -130,13 +130,9 @@ impl ShardedQuery {
         };
         // A probe of a large select reads much data in vain, so a repeated query goes straight to the estimate.
         let cache = &session.reader.series_cache;
-        let keys = || {
-            requests
-                .iter()
-                .map(|one| SeriesKey::new(&session.tenant, &one.selection, HashRange::ALL))
-        };
-        let was_large = !requests.is_empty() && keys().all(|key| cache.was_large(&key));
-        if !was_large && self.source.probe(requests, threshold).await? {
+        let selections = requests.iter().map(|one| &one.selection);
+        let key = SeriesKey::new(&session.tenant, selections, HashRange::ALL);
+        if !cache.was_large(&key) && self.source.probe(requests, threshold).await? {
             return Ok(None);
         }
         let sample = session.restricted(HashRange::of(0, SAMPLE_BITS)).await;
@@ -144,7 +140,7 @@ impl ShardedQuery {
             requests.iter().map(|one| select_memory(&sample, &one.selection)).collect();
         let sampled = try_join_all(estimates).await?.into_iter().fold(0, u64::saturating_add);
         let size = sampled.saturating_mul(1 << SAMPLE_BITS);
-        keys().for_each(|key| cache.set_large(key, size >= threshold));
+        cache.set_large(key, size >= threshold);
         Ok((size >= threshold).then_some(size))
     }
 }

@@ -1,35 +1,34 @@
-//! Implements the engine's [`SeriesSource`] for a session. Identical selectors in a query share one
+//! Implements the engine's [`SeriesSource`] for a session. Overlapping selectors in a query share one
 //! read, and the series of later selectors are prefetched while earlier ones are evaluated.
 
+mod overlap_read;
+mod pending_read;
 mod probe;
 
 use std::sync::Arc;
 
 use futures::future::{BoxFuture, FutureExt};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use parking_lot::Mutex;
-use tokio::task::JoinSet;
-use varve_model::Error;
+use parking_lot::{Mutex, MutexGuard};
+use varve_model::{Error, ErrorKind};
 use varve_promql::source::{
-    Estimate, MemoryBudget, SelectRequest, Selection, SeriesBatch, SeriesSource,
+    Estimate, MemoryBudget, Overlap, SelectRequest, Selection, SeriesBatch, SeriesSource,
 };
 use varve_runtime::trace;
 
+pub(crate) use self::overlap_read::{OverlapRead, ReadResult};
+use self::pending_read::PendingRead;
 use self::probe::Probes;
 pub(crate) use self::probe::SERIES_BYTES;
 use crate::Session;
 use crate::budget::Cap;
-use crate::once_read::OnceRead;
 use crate::select::Account;
-use crate::select_result::{ReadOptions, SelectResult};
-use crate::shared_reads::{MAX_JOINED_RANGE_MS, SharedRead};
+use crate::select_result::ReadOptions;
+use crate::shared_reads::SharedRead;
 
 /// Divisor applied to the query's memory limit to get the memory limit of a prefetch. A prefetch
 /// that needs more memory is aborted, and the read is repeated when its result is needed.
 const PREFETCH_BUDGET_DIVISOR: u64 = 16;
-
-/// The result of one read.
-pub(crate) type ReadResult = Result<Arc<SelectResult>, Error>;
 
 impl Session {
     /// Returns the session as a series source for the engine.
@@ -42,7 +41,8 @@ impl Session {
     pub fn source_for(self: &Arc<Self>, selections: Vec<Selection>) -> Arc<SessionSource> {
         let cross_query = Mutex::new(SharedRead::of(selections));
         let (session, probes) = (Arc::clone(self), Probes::new(self));
-        Arc::new(SessionSource { session, shared: Mutex::default(), cross_query, probes })
+        let (pending, overlaps) = Default::default();
+        Arc::new(SessionSource { session, pending, overlaps, cross_query, probes })
     }
 }
 
@@ -50,128 +50,105 @@ impl Session {
 pub struct SessionSource {
     pub(crate) session: Arc<Session>,
     /// Reads that several selectors share, or that were prefetched for a later selector.
-    shared: Mutex<Vec<PendingRead>>,
-    /// Reads that several queries share.
+    pending: Mutex<Vec<PendingRead>>,
+    /// The overlaps of several queries, which take precedence over the overlap of a request.
+    overlaps: Mutex<Vec<Overlap>>,
+    /// Reads that several queries share to save work.
     cross_query: Mutex<Vec<SharedRead>>,
     probes: Probes,
 }
 
-/// A read whose result is kept for selects that have not been made yet.
-struct PendingRead {
-    selection: Selection,
-    /// Number of selects that have not used the result yet.
-    left: usize,
-    /// The prefetch, until a select waits for it. Dropping the `JoinSet` cancels the prefetch.
-    prefetch: JoinSet<ReadResult>,
-    gathered: OnceRead,
-}
-
-impl PendingRead {
-    /// Creates the read for all selects that are identical to `request`.
-    fn new(request: &SelectRequest) -> Self {
-        let (selection, left) = (request.selection.clone(), request.uses.max(1));
-        Self { selection, left, prefetch: JoinSet::new(), gathered: OnceRead::default() }
-    }
-
-    /// Returns the shared result. `read` runs unless another read or the prefetch provides the result.
-    fn get(
-        &mut self,
-        read: impl Future<Output = ReadResult> + Send + 'static,
-    ) -> BoxFuture<'static, ReadResult> {
-        let mut prefetch = std::mem::take(&mut self.prefetch);
-        self.gathered.get_or_start(|| async move {
-            match prefetch.join_next().await {
-                Some(Ok(Ok(gathered))) => Ok(gathered),
-                // There is no prefetch, or it has exceeded its memory limit or failed.
-                _ => read.await,
-            }
-        })
-    }
-
-    fn is_for(&self, request: &SelectRequest) -> bool {
-        self.selection == request.selection
+/// Returns the selections of the read that serves `request`.
+fn selections_of(request: &SelectRequest) -> Arc<[Selection]> {
+    match &request.overlap {
+        Some(overlap) => Arc::clone(&overlap.selections),
+        None => [request.selection.clone()].into(),
     }
 }
 
 impl SessionSource {
-    /// Returns a source in which the short selects among `selections` share their reads, if any have
-    /// the same series. A long select is excluded, because a shared read uses no rollups.
-    pub fn sharing(self: &Arc<Self>, mut selections: Vec<Selection>) -> Arc<Self> {
-        selections
-            .retain(|one| one.range.end.saturating_sub(one.range.start) <= MAX_JOINED_RANGE_MS);
-        let source = self.session.source_for(selections);
-        let is_useful = !source.cross_query.lock().is_empty();
-        if is_useful { source } else { Arc::clone(self) }
+    /// Makes one read serve all selects that a selection of `overlap` contains, whichever query makes
+    /// them.
+    pub fn share(&self, overlap: Overlap) {
+        self.overlaps.lock().push(overlap);
     }
 
-    /// Returns whether a read that several queries share serves `selection`.
-    pub fn is_shared(&self, selection: &Selection) -> bool {
-        self.cross_query.lock().iter().any(|read| read.serves(selection))
+    /// Releases the memory of the reads that are kept for later selects.
+    pub fn discard_reads(&self) {
+        self.pending.lock().clear();
     }
 
-    /// Returns a new, unshared read for `request`.
+    /// Returns the pending reads, after releasing the reads of evaluations that have ended.
+    fn pending(&self) -> MutexGuard<'_, Vec<PendingRead>> {
+        let mut pending = self.pending.lock();
+        pending.retain(|read| !read.is_abandoned());
+        pending
+    }
+
+    /// Returns the request with the overlap whose read serves it.
+    fn resolved(&self, mut request: SelectRequest) -> SelectRequest {
+        let selection = &request.selection;
+        let contains =
+            |overlap: &&Overlap| overlap.selections.iter().any(|s| s.contains(selection));
+        if let Some(overlap) = self.overlaps.lock().iter().find(contains) {
+            request.overlap = Some(overlap.clone());
+        } else if let Some(overlap) = &mut request.overlap
+            && !overlap.selections.contains(selection)
+        {
+            // An outer source has replaced the selection, so only equal selects can share its read.
+            overlap.selections = vec![selection.clone(); overlap.selections.len()].into();
+        }
+        request
+    }
+
+    /// Returns a new read for `request` and the selects that overlap it. It uses the result of a read
+    /// that several queries share, if possible. A probe has a limit on series, and its own `cap`.
     fn read(
         &self,
         request: &SelectRequest,
         budget: Arc<dyn MemoryBudget>,
+        probe: Option<(u64, &Cap)>,
     ) -> impl Future<Output = ReadResult> + Send + use<> {
-        self.limited_read(request, budget, 0)
-    }
-
-    /// Like [`Self::read`], but fails if more than `max_series` series match in one ingester.
-    fn limited_read(
-        &self,
-        request: &SelectRequest,
-        budget: Arc<dyn MemoryBudget>,
-        max_series: u64,
-    ) -> impl Future<Output = ReadResult> + Send + use<> {
-        let (session, selection) = (Arc::clone(&self.session), request.selection.clone());
+        let (session, selections) = (Arc::clone(&self.session), selections_of(request));
+        let (max_series, is_probe) = (probe.map_or(0, |(series, _)| series), probe.is_some());
+        let mut all = self.cross_query.lock();
+        let cross_query = all.iter_mut().find(|read| read.serves(&selections)).map(|read| {
+            let own: Arc<dyn MemoryBudget> = session.budget();
+            let budget = probe.iter().fold(own, |budget, (_, cap)| cap.apply(budget));
+            read.start(&session, Account { max_series, ..Account::new(budget) })
+        });
         let account =
             Account { reads: Arc::clone(&request.reads), max_series, ..Account::new(budget) };
-        async move { session.select_encoded(&selection, account).await.map(Arc::new) }
+        async move {
+            if let Some(cross_query) = cross_query {
+                match cross_query.await {
+                    // Rollups are chosen for a specific range, so only raw results can be shared.
+                    Ok(read) if read.is_raw() => return Ok(read),
+                    Err(error) if is_probe => return Err(error),
+                    _ => {}
+                }
+            }
+            OverlapRead::run(session, selections, account).await
+        }
     }
 
     /// Returns the read for a select, sharing it with other selects where possible.
     fn gathered(&self, request: &SelectRequest) -> BoxFuture<'static, ReadResult> {
-        let Some(cross_query) = self.cross_query(request) else { return self.shared(request) };
-        let own = self.read(request, Arc::clone(&request.budget));
-        async move {
-            match cross_query.await {
-                // Rollups are chosen for a specific range, so only raw results can be shared.
-                Ok(gathered) if gathered.is_raw() => Ok(gathered),
-                _ => own.await,
-            }
-        }
-        .boxed()
-    }
-
-    /// Returns the read that this select shares with other queries, if there is one.
-    fn cross_query(&self, request: &SelectRequest) -> Option<BoxFuture<'static, ReadResult>> {
-        let mut all = self.cross_query.lock();
-        let index = all.iter().position(|read| read.serves(&request.selection))?;
-        let (gathered, is_last) = all[index].take(&self.session);
-        if is_last {
-            all.swap_remove(index);
-        }
-        Some(gathered)
-    }
-
-    /// Returns the read that this select shares with identical selects of the same query.
-    fn shared(&self, request: &SelectRequest) -> BoxFuture<'static, ReadResult> {
-        let read = self.read(request, Arc::clone(&request.budget));
-        let mut shared = self.shared.lock();
-        let index = match shared.iter().position(|s| s.is_for(request)) {
+        let read = self.read(request, Arc::clone(&request.budget), None);
+        SharedRead::count_select(&mut self.cross_query.lock(), &request.selection);
+        let mut pending = self.pending();
+        let index = match pending.iter().position(|read| read.is_for(request)) {
             Some(index) => index,
-            None if request.uses < 2 => return read.boxed(),
+            None if request.overlap.is_none() => return read.boxed(),
             None => {
-                shared.push(PendingRead::new(request));
-                shared.len() - 1
+                pending.push(PendingRead::new(request));
+                pending.len() - 1
             }
         };
-        let gathered = shared[index].get(read);
-        shared[index].left -= 1;
-        if shared[index].left == 0 {
-            shared.swap_remove(index);
+        let gathered = pending[index].get(read);
+        pending[index].left -= 1;
+        if pending[index].left == 0 {
+            pending.swap_remove(index);
         }
         gathered
     }
@@ -179,32 +156,41 @@ impl SessionSource {
 
 impl SeriesSource for SessionSource {
     fn select(&self, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, Error>> {
-        let gathered = self.gathered(&request);
-        let limit = self.session.reader.config.batch_samples;
+        let request = self.resolved(request);
+        let (gathered, session) = (self.gathered(&request), Arc::clone(&self.session));
         let read = async move {
-            let SelectRequest { selection, budget, .. } = request;
+            let SelectRequest { selection, budget, reads, .. } = request;
+            let limit = session.reader.config.batch_samples;
+            let mut result = gathered.await?.result_for(&selection, &budget)?;
+            if result.is_none() {
+                let account = Account { reads, ..Account::new(Arc::clone(&budget)) };
+                let own = OverlapRead::run(session, [selection.clone()].into(), account).boxed();
+                result = own.await?.result_for(&selection, &budget)?;
+            }
+            let missing = || Error::new(ErrorKind::Internal, "a read lacks its own selection");
             let steps = selection.rollups.ranges.iter().map(|ranges| ranges.count).max();
             let size = (limit, steps.unwrap_or(0));
             let options =
                 ReadOptions { range: selection.range, newest_only: selection.newest_only, budget };
-            Ok::<_, Error>(stream::iter(gathered.await?.batches(size, options)))
+            Ok::<_, Error>(stream::iter(result.ok_or_else(missing)?.batches(size, options)))
         };
         stream::once(read).try_flatten().boxed()
     }
 
     fn prefetch(&self, request: SelectRequest) {
-        if self.is_shared(&request.selection) {
-            return;
-        }
-        let mut shared = self.shared.lock();
-        if shared.iter().any(|s| s.is_for(&request)) {
+        let request = self.resolved(request);
+        let selections = selections_of(&request);
+        if self.cross_query.lock().iter().any(|read| read.serves(&selections)) {
             return;
         }
         let limit = self.session.reader.config.max_memory_per_query.0 / PREFETCH_BUDGET_DIVISOR;
-        let bounded = Cap::new(limit).apply(Arc::clone(&request.budget));
-        let (mut pending, read) = (PendingRead::new(&request), self.read(&request, bounded));
-        pending.prefetch.spawn(trace::inherit(self.session.reader.meter.measure(read)));
-        shared.push(pending);
+        let read = self.read(&request, Cap::new(limit).apply(Arc::clone(&request.budget)), None);
+        let mut pending = self.pending();
+        if !pending.iter().any(|read| read.is_for(&request)) {
+            let mut new = PendingRead::new(&request);
+            new.prefetch.spawn(trace::inherit(self.session.reader.meter.measure(read)));
+            pending.push(new);
+        }
     }
 
     fn count(&self, selection: Selection) -> BoxFuture<'static, Result<u64, Error>> {

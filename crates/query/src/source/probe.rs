@@ -10,10 +10,9 @@ use parking_lot::Mutex;
 use varve_model::{Error, ErrorKind, Matcher};
 use varve_promql::source::SelectRequest;
 
-use super::{PendingRead, ReadResult, SessionSource};
+use super::{PendingRead, ReadResult, SessionSource, selections_of};
 use crate::Session;
 use crate::budget::Cap;
-use crate::select::Account;
 
 /// Approximate memory that a select needs for a series with few samples, in bytes.
 pub(crate) const SERIES_BYTES: u64 = 400;
@@ -53,14 +52,15 @@ impl SessionSource {
         self.session.pin().await?;
         let ingesters = self.session.leaders().await?.len().max(1) as u64;
         let (cap, max_series) = (Cap::new(limit), (limit / SERIES_BYTES / ingesters).max(1));
+        let requests: Vec<_> = requests.iter().map(|one| self.resolved(one.clone())).collect();
         let reads: Vec<_> =
             requests.iter().map(|one| self.start_probe(one, &cap, max_series)).collect();
         let Err(error) = try_join_all(reads).await else { return Ok(true) };
         // Discard the results, because they hold memory or are errors of the probe's limits.
-        for request in requests {
-            self.shared.lock().retain(|read| !read.is_for(request));
-            let mut all = self.cross_query.lock();
-            all.iter_mut().filter(|read| read.serves(&request.selection)).for_each(|r| r.reset());
+        for request in &requests {
+            self.pending().retain(|read| !read.is_for(request));
+            let (selections, mut all) = (selections_of(request), self.cross_query.lock());
+            all.iter_mut().filter(|read| read.serves(&selections)).for_each(|read| read.reset());
         }
         if !matches!(error.kind, ErrorKind::ExecutionLimit | ErrorKind::TooLarge) {
             return Err(error);
@@ -76,17 +76,13 @@ impl SessionSource {
         cap: &Cap,
         max_series: u64,
     ) -> BoxFuture<'static, ReadResult> {
-        let mut cross_query = self.cross_query.lock();
-        if let Some(read) = cross_query.iter_mut().find(|read| read.serves(&request.selection)) {
-            let account = Account { max_series, ..Account::new(cap.apply(self.session.budget())) };
-            return read.start(&self.session, account);
-        }
         let budget = cap.apply(self.probes.cap.apply(Arc::clone(&request.budget)));
-        let mut shared = self.shared.lock();
-        let index = shared.iter().position(|read| read.is_for(request)).unwrap_or_else(|| {
-            shared.push(PendingRead::new(request));
-            shared.len() - 1
+        let read = self.read(request, budget, Some((max_series, cap)));
+        let mut pending = self.pending();
+        let index = pending.iter().position(|read| read.is_for(request)).unwrap_or_else(|| {
+            pending.push(PendingRead::new(request));
+            pending.len() - 1
         });
-        shared[index].get(self.limited_read(request, budget, max_series))
+        pending[index].get(read)
     }
 }

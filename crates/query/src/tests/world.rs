@@ -31,7 +31,11 @@ pub(super) struct FakeSource {
     bucket: Bucket,
     /// The series hashes of each request that filtered by hash.
     pub(super) hashes: Mutex<Vec<Vec<u64>>>,
+    /// The change that is applied to the head before each of its reads.
+    pub(super) write: Mutex<Option<HeadWrite>>,
 }
+
+type HeadWrite = Box<dyn FnMut(&mut Vec<Series>) + Send>;
 
 /// A single tenant with its catalog and a reader.
 pub(super) struct World {
@@ -61,7 +65,7 @@ impl World {
         let pool = Pool::new(RpcConfig::default(), Arc::new(LocalNetwork::new()));
         let metrics = Metrics::new(&Default::default()).expect("metrics");
         let (head, hashes, bucket) = (Mutex::default(), Mutex::default(), catalog.bucket().clone());
-        let data = Arc::new(FakeSource { head, bucket, hashes });
+        let data = Arc::new(FakeSource { head, bucket, hashes, write: Mutex::default() });
         let config = QueryConfig::default();
         let reader = Reader::new(config, topology, Arc::new(pool), Arc::clone(&catalog), metrics);
         let reader = reader.with_in_process(Arc::clone(&data) as Arc<dyn InProcessSource>);
@@ -164,7 +168,14 @@ impl InProcessSource for FakeSource {
         }
         let (mut part, mut parts) = (SelectPart::default(), Vec::new());
         if scope.blocks.is_empty() {
-            let matches = |s: &&Series| matchers.iter().all(|m| m.matches(s.labels.get(m.name())));
+            if let Some(write) = &mut *self.write.lock() {
+                write(&mut self.head.lock());
+            }
+            let shard = convert::read_hash_range(scope.hash_range).expect("a valid hash range");
+            let matches = |s: &&Series| {
+                shard.contains(s.labels.hash64())
+                    && matchers.iter().all(|m| m.matches(s.labels.get(m.name())))
+            };
             let encode = |s: &Series| {
                 let floats = within(s, range);
                 EncodedSeries::encode(s.labels.clone(), &floats, &Default::default())

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures::SinkExt;
 use futures::channel::mpsc;
 use futures::future::{BoxFuture, FutureExt, try_join, try_join_all};
-use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use varve_model::{Error, HashRange};
 
 use super::label_check::LabelCheck;
@@ -19,7 +19,6 @@ use super::report::Report;
 use super::{dispatch, encode_query, group, operand};
 use crate::annotations::Annotations;
 use crate::ast::AggregateOp;
-use crate::classic;
 use crate::codec::{Codec, decode_bytes, encode_bytes, malformed};
 use crate::engine::Query;
 use crate::eval::aggregate::partial;
@@ -28,9 +27,10 @@ use crate::eval::collect_vector;
 use crate::eval::context::{Context, locked};
 use crate::eval::row::Batch;
 use crate::eval::sample_stats::Counts;
-use crate::plan::{Node, NodeId, Plan, Shardable};
+use crate::eval::stream::BatchStream;
+use crate::plan::{Flow, Node, NodeId, Plan, Shardable};
 use crate::source::{
-    MAX_SHARD_REQUEST_BYTES, Reservation, ShardOutput, ShardPlan, ShardTask, Sharder,
+    MAX_SHARD_REQUEST_BYTES, Reservation, SelectRequest, ShardOutput, ShardPlan, ShardTask, Sharder,
 };
 
 /// Number of groups whose shards are planned concurrently when the query starts. The others are
@@ -49,11 +49,11 @@ pub(crate) struct Coordinator {
     plans: HashMap<NodeId, Option<ShardPlan>>,
     /// The selectors that shards may read instead of the coordinator.
     selectors: HashSet<NodeId>,
-    /// The results of the groups of several aggregations, by plan node.
+    /// The results of the groups of several plan nodes, by plan node.
     early_results: Mutex<HashMap<NodeId, EarlyResult>>,
 }
 
-/// The result of an aggregation that was evaluated before its turn, with its side effects.
+/// The result of a plan node that was evaluated before its turn, with its side effects.
 struct EarlyResult {
     batch: Batch,
     annotations: Annotations,
@@ -63,7 +63,7 @@ struct EarlyResult {
 
 impl Coordinator {
     /// Enables sharding in `ctx` if the plan has an aggregation that can be sharded. Evaluates the large
-    /// groups of several aggregations.
+    /// groups of several plan nodes.
     pub(crate) async fn install(
         ctx: &Context<'_>,
         (query, plan): (&Query, &Plan),
@@ -120,7 +120,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Takes the early result of an aggregation, if any, and adds its side effects to the query.
+    /// Takes the early result of a plan node, if any, and adds its side effects to the query.
     fn take_early_result(&self, ctx: &Context<'_>, node: &Node) -> Result<Option<Batch>, Error> {
         let Some(result) = locked(&self.early_results).remove(&node.id) else { return Ok(None) };
         let EarlyResult { batch: Batch { rows, guard }, annotations, counts, peak_samples } =
@@ -132,7 +132,7 @@ impl Coordinator {
         ctx.batch(rows).map(Some)
     }
 
-    /// Evaluates each aggregation of a group in its own context. Returns no batches if the group is small.
+    /// Evaluates each plan node of a group in its own context. Returns no batches if the group is small.
     async fn evaluate(
         &self,
         contexts: &[Context<'_>],
@@ -165,11 +165,10 @@ impl Coordinator {
         let request = self.request(contexts, group).await?;
         let _request_guard = ctx.reserve(request.len(), 0)?;
         let bits = shards.clamp(1, 1 << HashRange::MAX_BITS).next_power_of_two().ilog2();
-        let mut tasks = Vec::new();
-        for range in HashRange::ALL.split(bits) {
-            let selections = classic::selections(ctx.options, first.selection.clone());
-            tasks.push(ShardTask { range, selections, request: request.clone() });
-        }
+        let selections: Vec<_> = requests(ctx, group).into_iter().map(|r| r.selection).collect();
+        let task =
+            |range| ShardTask { range, selections: selections.clone(), request: request.clone() };
+        let tasks = HashRange::ALL.split(bits).map(task).collect();
         let outputs = dispatch(ctx, first.node.id, &self.sharder, (tasks, concurrency));
         let (mut senders, mut merges) = (Vec::new(), Vec::new());
         for (ctx, target) in contexts.iter().zip(group) {
@@ -180,7 +179,7 @@ impl Coordinator {
         Ok(try_join(distribute(outputs, senders), try_join_all(merges)).await?.1)
     }
 
-    /// Merges the parts of all shards for one aggregation.
+    /// Merges the parts of all shards for one plan node.
     async fn merge(
         &self,
         ctx: &Context<'_>,
@@ -189,7 +188,10 @@ impl Coordinator {
     ) -> Result<Batch, Error> {
         let mut labels = LabelCheck::default();
         let partials = self.partials(ctx, parts, &mut labels);
-        let merged = partial::merge(ctx, target.node, target.aggregation, partials).await?;
+        let merged = match target.aggregation {
+            Some(aggregation) => partial::merge(ctx, target.node, aggregation, partials).await?,
+            None => super::series::merge(ctx, target.node, partials).await?,
+        };
         let has_one_step = self.scope_steps.iter().all(|steps| *steps == 1);
         labels.verify(ctx, has_one_step && !ctx.options.delayed_name_removal)?;
         Ok(merged)
@@ -254,7 +256,7 @@ impl Coordinator {
     }
 }
 
-/// Sends each part of the outputs to the merge of its aggregation.
+/// Sends each part of the outputs to the merge of its plan node.
 async fn distribute(
     mut outputs: BoxStream<'static, Result<ShardOutput, Error>>,
     mut merges: Vec<mpsc::Sender<ShardOutput>>,
@@ -282,12 +284,37 @@ fn plan_shards(
 ) -> BoxFuture<'static, Result<Option<ShardPlan>, Error>> {
     // Shards break ties in label order, but converted series follow all stored series.
     let breaks_ties = |one: &Shardable<'_>| {
-        matches!(one.aggregation.op, AggregateOp::Topk | AggregateOp::Bottomk)
+        one.aggregation.is_some_and(|a| matches!(a.op, AggregateOp::Topk | AggregateOp::Bottomk))
     };
     if ctx.converts_histograms && group.iter().any(breaks_ties) {
         return std::future::ready(Ok(None)).boxed();
     }
-    sharder.plan(ctx.requests(group[0].selector, group[0].selection.clone()))
+    sharder.plan(requests(ctx, group))
+}
+
+/// Returns the storage requests of a group, once for equal matchers and time ranges.
+#[expect(clippy::mutable_key_type, reason = "the hash of a matcher ignores its regex cache")]
+fn requests(ctx: &Context<'_>, group: &[Shardable<'_>]) -> Vec<SelectRequest> {
+    let mut seen = HashSet::new();
+    let distinct = group.iter().filter(|Shardable { selection, .. }| {
+        seen.insert((&selection.matchers, selection.range.start, selection.range.end))
+    });
+    distinct.flat_map(|one| ctx.requests(one.selector, one.selection.clone())).collect()
+}
+
+/// Returns whether shards have returned the output series of a selector or range function.
+pub(crate) fn has_series(ctx: &Context<'_>, node: &Node) -> bool {
+    ctx.coordinator.get().is_some_and(|coordinator| {
+        matches!(node.flow(), Flow::Stored)
+            && locked(&coordinator.early_results).contains_key(&node.id)
+    })
+}
+
+/// Returns the output series of a selector or range function, if shards have returned them.
+pub(crate) fn series<'a>(ctx: &'a Context<'a>, node: &'a Node) -> Option<BatchStream<'a>> {
+    let coordinator = ctx.coordinator.get().filter(|_| has_series(ctx, node))?;
+    let batch = async move { coordinator.take_early_result(ctx, node)?.ok_or_else(malformed) };
+    Some(stream::once(batch).boxed())
 }
 
 /// Evaluates an aggregation in shards. Returns `None` if it is small or cannot be sharded.

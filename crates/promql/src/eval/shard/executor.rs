@@ -1,18 +1,18 @@
 //! Evaluates one shard for a coordinator.
 //!
-//! The output has one length-prefixed part for each aggregation of the group.
+//! The output has one length-prefixed part for each plan node of the group.
 //! A part starts with a flag that is true if the shard has a partial result.
 //! The report, the sample counts, the label summaries and the partial result follow. Otherwise, the
 //! flag is followed by the message of the PromQL error, if there is one.
 
-use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use varve_model::{Error, ErrorKind};
 
 use super::label_check::LabelCheck;
 use super::report::Report;
-use super::{days, operand};
+use super::{days, operand, series};
 use crate::ast::{Cardinality, Expr};
 use crate::codec::{Codec, decode_bytes, encode_bytes, malformed};
 use crate::engine::Query;
@@ -22,7 +22,7 @@ use crate::eval::binary::apply_vectors;
 use crate::eval::collect_vector;
 use crate::eval::context::{Context, Environment};
 use crate::eval::row::Batch;
-
+use crate::eval::shared_reads::{SharedReads, Sharing};
 use crate::plan::{Node, NodeId, Op, Plan, Shardable, VectorBinary, plan};
 
 /// The state of a shard of an aggregation while it is evaluated.
@@ -50,28 +50,40 @@ pub(crate) async fn run(
         operands.insert(NodeId::decode(&mut request)?, decode_bytes(&mut request)?);
     }
     let plan = plan(env.options, query, expr)?;
-    let (targets, mut out) = (plan.shardable(), Vec::new());
-    for node_id in node_ids {
-        let target =
-            targets.iter().find(|target| target.node.id == node_id).ok_or_else(malformed)?;
-        let part = aggregate(env, (query, &plan), target, (&operands, hash_labels)).await?;
+    let candidates = plan.shardable().into_iter().chain(plan.shardable_series());
+    let mut candidates: HashMap<_, _> = candidates.map(|one| (one.node.id, one)).collect();
+    let targets: Option<Vec<_>> = node_ids.iter().map(|id| candidates.remove(id)).collect();
+    let targets = targets.ok_or_else(malformed)?;
+    let selectors: HashSet<NodeId> = targets.iter().map(|target| target.selector).collect();
+    let mut leaves = plan.leaves();
+    leaves.retain(|leaf| selectors.contains(&leaf.node_id));
+    // A node that restarts must see the same samples again.
+    let reads = SharedReads::find(env.options, leaves, Sharing::Overlapping, true);
+    let mut out = Vec::new();
+    for target in &targets {
+        let part =
+            evaluate(env, (query, &plan), (target, &reads), (&operands, hash_labels)).await?;
         encode_bytes(&part, &mut out);
     }
     Ok(out)
 }
 
-/// Evaluates one aggregation and returns its part of the output.
-async fn aggregate(
+/// Evaluates one plan node of a group and returns its part of the output.
+async fn evaluate(
     env: &Environment<'_>,
     (query, plan): (&Query, &Plan),
-    target: &Shardable<'_>,
+    (target, reads): (&Shardable<'_>, &Arc<SharedReads>),
     (operands, hash_labels): (&HashMap<NodeId, &[u8]>, bool),
 ) -> Result<Vec<u8>, Error> {
     let (mut out, mut buffer_ranges) = (Vec::new(), false);
     loop {
         let shard = Shard { operands, labels: Mutex::default(), hash_labels };
-        let ctx = Context::new(env, (query, plan), buffer_ranges).for_shard(&shard);
-        let error = match partial::encode(&ctx, target.node, target.aggregation).await {
+        let ctx = Context::new(env, (query, plan), buffer_ranges).for_shard(&shard, reads);
+        let result = match target.aggregation {
+            Some(aggregation) => partial::encode(&ctx, target.node, aggregation).await,
+            None => series::encode(&ctx, target.node).await,
+        };
+        let error = match result {
             Ok(partial) => {
                 true.encode(&mut out);
                 (Report::take(&ctx, plan), ctx.take_counts()).encode(&mut out);

@@ -1,20 +1,25 @@
-//! Groups the aggregations that must see the same samples.
+//! Groups the plan nodes that must see the same samples.
 //!
-//! Selectors with equal matchers and time ranges share one read, so that samples that arrive during
-//! the query affect all of them or none. Their aggregations therefore run in the same shards.
+//! Overlapping selectors share one read, so their aggregations run in the same shards. If one of these
+//! selectors has no such aggregation, the shards also return its series.
 
 use std::collections::{BTreeMap, HashSet};
 
 use crate::eval::context::Context;
 use crate::plan::{NodeId, Plan, Shardable};
 
-/// The aggregations over one read, in query order. Never empty.
+/// The factor by which sharding must reduce the coordinator's time range, if the coordinator needs
+/// all series of an aggregation anyway.
+const MIN_RANGE_REDUCTION: i64 = 2;
+
+/// The plan nodes over one read. The first node is an aggregation.
 pub(super) type Group<'a> = Vec<Shardable<'a>>;
 
-/// Returns the groups that can be sharded. A group of several aggregations follows the groups that its
-/// joins need.
+/// Returns the groups that can be sharded. A group of several nodes follows the groups that its joins
+/// need.
 pub(super) fn find<'a>(ctx: &Context<'_>, plan: &'a Plan) -> Vec<Group<'a>> {
     let targets = plan.shardable();
+    let aggregated: HashSet<NodeId> = targets.iter().map(|target| target.selector).collect();
     let operands = targets.iter().flat_map(|target| &target.joins).map(|join| join.sides().1);
     let in_operands: HashSet<NodeId> =
         operands.flat_map(|operand| operand.leaves()).map(|leaf| leaf.node_id).collect();
@@ -22,8 +27,17 @@ pub(super) fn find<'a>(ctx: &Context<'_>, plan: &'a Plan) -> Vec<Group<'a>> {
     for target in targets {
         by_read.entry(ctx.read_of(target.selector)).or_default().push(target);
     }
+    // Shards return series in label order, but converted series follow all stored series.
+    if !ctx.converts_histograms && by_read.iter().any(|((_, all), group)| group.len() < *all) {
+        for target in plan.shardable_series() {
+            let group = by_read.get_mut(&ctx.read_of(target.selector));
+            if let Some(group) = group.filter(|_| !aggregated.contains(&target.selector)) {
+                group.push(target);
+            }
+        }
+    }
     // Shards cannot share a read with a selector that the coordinator evaluates.
-    by_read.retain(|(_, selectors), group| group.len() == *selectors);
+    by_read.retain(|(_, selectors), group| group.len() == *selectors && reduces_data(group));
     let needs_operands =
         |group: &Group<'_>| group.len() > 1 && group.iter().any(|target| !target.joins.is_empty());
     let is_operand =
@@ -35,4 +49,16 @@ pub(super) fn find<'a>(ctx: &Context<'_>, plan: &'a Plan) -> Vec<Group<'a>> {
         .collect();
     groups.sort_by_key(needs_operands);
     groups
+}
+
+/// Returns whether an aggregation reads much more than the series that the shards would return.
+fn reduces_data(group: &Group<'_>) -> bool {
+    let (aggregated, returned): (Vec<_>, Vec<_>) =
+        group.iter().partition(|target| target.aggregation.is_some());
+    aggregated.iter().any(|Shardable { selection, .. }| {
+        !returned.iter().any(|Shardable { selection: other, .. }| {
+            other.has_series_of(selection)
+                && selection.length_ms() / MIN_RANGE_REDUCTION <= other.length_ms()
+        })
+    })
 }

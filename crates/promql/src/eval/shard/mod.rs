@@ -4,8 +4,8 @@
 //! [`coordinator`] merges the partial results that each [`executor`] returns. Both kinds of shards
 //! plan the whole query text, so their plan nodes and annotation positions equal the coordinator's.
 //!
-//! A request consists of the engine's fingerprint, the query, and the plan nodes of a [`group`] of
-//! aggregations, if any. For a group, a flag that requests label hashes and the operands of joins follow.
+//! A request consists of the engine's fingerprint, the query, and the plan nodes of a [`group`], if
+//! any. For a group, a flag that requests label hashes and the operands of joins follow.
 
 mod coordinator;
 mod days;
@@ -14,13 +14,14 @@ mod group;
 mod label_check;
 mod operand;
 mod report;
+mod series;
 
 use std::sync::Arc;
 
 use futures::stream::{self, BoxStream, StreamExt};
 use varve_model::{Error, ErrorKind};
 
-pub(super) use self::coordinator::{Coordinator, aggregate};
+pub(super) use self::coordinator::{Coordinator, aggregate, has_series, series};
 pub(super) use self::days::Days;
 pub(crate) use self::executor::run;
 pub(super) use self::executor::{Shard, check_labels, join};

@@ -96,6 +96,11 @@ fn aggregations_over_one_read_run_in_the_same_shards_or_in_none() {
         (&format!("sum({joined}) / count({joined})"), 2),
         ("quantile(0.5, cpu_total) / avg(cpu_total)", 0),
         ("sum(cpu_total / on () group_left max(cpu_total))", 0),
+        ("sum(rate(cpu_total{pod=\"p1\"}[5m])) / sum(rate(cpu_total[20m]))", 1),
+        ("sum(cpu_total{pod=\"p1\"}) / sum(cpu_total{pod!=\"p1\"})", 2),
+        ("rate(cpu_total{namespace=\"n1\"}[5m]) / scalar(sum(rate(cpu_total[5m])))", 1),
+        ("quantile(0.5, cpu_total{namespace=\"n1\"}) / avg(cpu_total)", 1),
+        ("sum(cpu_total and on (pod) cpu_total{container=\"c1\"})", 0),
     ] {
         for query in [instant(text), range(text)] {
             let run = check(&fleet, &query);
@@ -188,6 +193,21 @@ fn query_that_fits_unsharded_succeeds_if_its_shards_need_more_memory() {
     assert!(fleet.run(&query).peak_memory > limit);
     fleet.memory_limit = limit;
     assert!(check(&fleet, &query).result.is_ok());
+}
+
+#[test]
+fn overlapping_selectors_are_read_separately_if_they_fit_only_in_shards() {
+    let all = (0..400).map(|i| format!("m{{i=\"{i}\"}} 0+1x60"));
+    let mut fleet = fleet(&all.collect::<Vec<_>>()).with_shards(64);
+    let query = instant("sum(rate(m[30m]) and on (i) m{i=\"1\"})");
+    let expected = fleet.run(&query).result.unwrap().value;
+    fleet.memory_limit = 100_000;
+    assert_eq!(
+        fleet.with_shards(0).run(&query).result.unwrap_err().kind,
+        ErrorKind::ExecutionLimit
+    );
+    let run = fleet.run(&query);
+    assert_eq!((run.result.unwrap().value, run.tasks.len()), (expected, 64));
 }
 
 #[test]

@@ -168,6 +168,22 @@ proptest! {
     }
 
     #[test]
+    fn series_that_shards_return_do_not_change_results(
+        data in data(),
+        operands in proptest::collection::vec((select(SELECTORS), select(OPERATORS)), 4),
+        delayed: bool,
+    ) {
+        let fleet = fleet(&data, delayed).with_shards(4);
+        for (selector, operator) in operands {
+            // The aggregation overlaps every selector, and reads a longer time range.
+            let all = "sum(last_over_time({a=~\".+\", b!=\"9\"}[2h]) > 0)";
+            let text = format!("({}) or {all}", operator.replace('X', selector));
+            check(&fleet, &Query::instant(&text, 11 * MINUTE));
+            check(&fleet, &Query::range(&text, 0, 25 * MINUTE, 97_000));
+        }
+    }
+
+    #[test]
     fn day_splits_do_not_change_results(
         data in data(),
         texts in proptest::collection::vec(expression(), 10),
