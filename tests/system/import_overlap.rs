@@ -157,6 +157,15 @@ impl Fixture {
         result.inspect_err(|error| assert!(error.contains(reason), "{error}")).is_err()
     }
 
+    /// Waits until the compactor has published settings that contain `text`.
+    fn wait_for_published(&self, text: &str) {
+        wait_for("the compactor publishes its settings", Duration::from_secs(30), || {
+            let entries = std::fs::read_dir(self.bucket.join("__varve/retention")).ok()?.flatten();
+            let mut all = entries.filter_map(|entry| std::fs::read_to_string(entry.path()).ok());
+            all.find(|settings| settings.contains(text) && !settings.contains("held_until_ms"))
+        });
+    }
+
     /// Undoes the import that printed `output`.
     fn undo(&self, output: &str, flags: &[&str]) -> Result<String, String> {
         let id = output.lines().find_map(|line| line.strip_prefix("import ID: "));
@@ -298,13 +307,27 @@ fn other_value_of_an_external_label_is_refused_only_for_the_samples_of_the_live_
 }
 
 #[test]
-fn series_with_a_label_that_relabeling_removes_from_live_series_are_refused() {
-    let rules = "write_relabel_configs: [{regex: job, action: labeldrop}], rollups_after: 1d";
-    let fixture = Fixture::with_config(&CONFIG.replace("rollups_after: 1d", rules));
-    let scraper = Scraper { start: MIDNIGHT + 1_000, external_labels: &[] };
+fn limits_of_the_cluster_apply_without_its_configuration_file() {
+    let rules = "tenants: {anonymous: {ha_replica_labels: [twin], write_relabel_configs: [\
+        {regex: job, action: labeldrop}, {source_labels: [team], regex: b, action: drop}]}}, defaults:";
+    let mut fixture = Fixture::with_config(&CONFIG.replace("defaults:", rules));
+    let scraper = Scraper { start: MIDNIGHT + 1_000, external_labels: &[("twin", "0")] };
     scraper.write(&fixture.varve, 50..100);
     scraper.write_block(&fixture.source, 0..100);
-    assert!(fixture.refused(&[]).contains("use --config-file"));
+    Scraper { external_labels: &[("team", "b")], ..scraper }.write_block(&fixture.source, 0..100);
+    fixture.wait_for_published("labeldrop");
+    fixture.import(&[]);
+    fixture.assert_scrapes(100, MIDNIGHT + DAY);
+
+    // The live series now lack a label that no rule removes.
+    fixture.varve.kill();
+    fixture.varve.set_config(&format!("{CONFIG}compactor: {{max_bucket_size: 1B}}\n"));
+    fixture.varve.start();
+    fixture.wait_for_published(r#""max_bucket_size":1,"#);
+    let source = fixture.source.to_string_lossy();
+    let import = ["import", &source, "--select={twin='0'}", "--replica-label=twin", "--reimport"];
+    let error = fixture.tools(&import).expect_err("the plan is refused");
+    assert!(error.contains("use --config-file") && error.contains("max_bucket_size"), "{error}");
 }
 
 #[test]

@@ -47,7 +47,8 @@ mod weeks;
 mod tests;
 
 pub use agreement::{
-    PublishedRetention, SkippedDelay, latest_retention, published_retentions, skip_retention_delay,
+    PublishedRetention, SkippedDelay, latest_label_rules, latest_max_bucket_size, latest_retention,
+    published_retentions, skip_retention_delay,
 };
 pub use compactor::{CompactionSummary, Compactor, Deps, ShipFn, StartError, start};
 pub use config::Config;
@@ -55,4 +56,4 @@ pub use damage::QuarantinedBlock;
 pub use health::{Problem, Progress, damage_problems};
 pub use ownership::{Membership, MembershipFn};
 pub use restore::{Restored, restore_expired};
-pub use retention::{Retention, RetentionSource};
+pub use retention::{LabelRules, Retention, RetentionSource};

@@ -1,5 +1,9 @@
 //! A tenant's retention settings.
 
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use varve_block::BlockEntry;
 use varve_model::rollup::Resolution;
 use varve_model::{Labels, Matcher, SeriesFilter, TenantId};
@@ -31,6 +35,16 @@ pub struct Retention {
     pub min_density: u64,
 }
 
+/// The limits that change the labels of written series. The compactor only publishes them, so that
+/// an import can apply them without the configuration of the cluster.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct LabelRules {
+    /// The rules of all tenants that are not in `tenants`.
+    pub default: Value,
+    /// The rules of the other tenants, by name.
+    pub tenants: BTreeMap<String, Value>,
+}
+
 /// A source of per-tenant retention settings, which may change at any time.
 pub trait RetentionSource: Send + Sync {
     /// Returns the tenant's current settings.
@@ -38,6 +52,11 @@ pub trait RetentionSource: Send + Sync {
 
     /// Returns the default settings, and the settings of each tenant that has its own.
     fn all(&self) -> (Retention, Vec<(TenantId, Retention)>);
+
+    /// Returns the label rules to publish together with the retention settings.
+    fn label_rules(&self) -> Option<LabelRules> {
+        None
+    }
 }
 
 impl Retention {

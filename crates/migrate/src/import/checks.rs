@@ -144,9 +144,7 @@ impl Import {
         let sample = LabelSample::new(job.all_labels().into_keys().collect(), other_servers);
         let (import, owned) = (Arc::clone(self), finest.to_vec());
         let (mut sample, names) = spawn_blocking(move || import.sample(&owned, sample)).await??;
-        let kept =
-            sample.all().flat_map(|labels| labels.iter()).find(|(n, _)| is_thanos_replica_label(n));
-        if let Some((name, _)) = kept {
+        if let Some(name) = &sample.replica_label {
             plan.object(Consequence::SeparateReplicas, kept_replica_label(name));
         }
         self.compare_live_series(job, &mut sample).await?;

@@ -8,6 +8,7 @@ use varve_model::Labels;
 use varve_model::shell::quote;
 use xxhash_rust::xxh3::xxh3_64;
 
+use super::merges::is_thanos_replica_label;
 use super::same_samples::Pair;
 
 /// Maximum number of metric names in a sample.
@@ -30,6 +31,8 @@ pub(super) struct LabelSample {
     other_servers: BTreeSet<BTreeMap<String, String>>,
     /// The sampled metrics, by [`rank`].
     metrics: BTreeMap<u64, SampledMetric>,
+    /// A replica label of Thanos that any offered series has, even if it was not sampled.
+    pub(super) replica_label: Option<String>,
 }
 
 struct SampledMetric {
@@ -59,11 +62,16 @@ impl LabelSample {
         external: BTreeSet<String>,
         other_servers: BTreeSet<BTreeMap<String, String>>,
     ) -> Self {
-        Self { external, other_servers, metrics: BTreeMap::new() }
+        Self { external, other_servers, metrics: BTreeMap::new(), replica_label: None }
     }
 
     /// Offers an imported series to the sample.
     pub(super) fn add(&mut self, labels: Labels) {
+        if self.replica_label.is_none() {
+            let mut names = labels.iter().map(|(name, _)| name);
+            self.replica_label =
+                names.find(|name| is_thanos_replica_label(name)).map(str::to_owned);
+        }
         let name = labels.metric_name();
         let new = || SampledMetric { name: name.to_owned(), series: Vec::new() };
         let metric = self.metrics.entry(rank(name)).or_insert_with(new);
@@ -266,5 +274,15 @@ mod tests {
         }
         assert_eq!(sample.names().count(), MAX_NAMES);
         assert!(sample.names().any(|name| name == "up"));
+    }
+
+    #[test]
+    fn replica_label_is_found_outside_the_sample() {
+        let mut sample = LabelSample::new(BTreeSet::new(), BTreeSet::new());
+        let up = |name, value| Labels::from_pairs([("__name__", "up"), (name, value)]);
+        (0..MAX_SERIES_PER_NAME).for_each(|_| sample.add(up("job", "a").expect("valid labels")));
+        assert_eq!(sample.replica_label, None);
+        sample.add(up("rule_replica", "0").expect("valid labels"));
+        assert_eq!(sample.replica_label.as_deref(), Some("rule_replica"));
     }
 }

@@ -3,18 +3,34 @@
 use std::fmt;
 use std::sync::Arc;
 
+use serde::Deserialize;
 use varve_model::Labels;
 use varve_relabel::Rule;
 
-/// The limits of a tenant that determine the labels and the lifetime of imported series.
-#[derive(Clone, Debug, Default)]
+/// The limits of a tenant that determine the labels and the lifetime of imported series. The
+/// compactors publish the label rules in the form of this type.
+#[derive(Clone, Debug, Default, Deserialize)]
 pub struct TenantLimits {
     /// The replica labels, which remote write drops.
     pub ha_replica_labels: Vec<String>,
     /// The rules that remote write applies afterward.
     pub write_relabel_configs: Vec<Rule>,
     /// The retention settings that may apply.
+    #[serde(skip)]
     pub retentions: Vec<Retention>,
+}
+
+impl TenantLimits {
+    /// Adds the limits that the cluster has `published`. The relabeling rules of `self` take
+    /// precedence, because applying a rule twice can change its result.
+    pub fn add(&mut self, mut published: Self) {
+        published.ha_replica_labels.retain(|name| !self.ha_replica_labels.contains(name));
+        self.ha_replica_labels.extend(published.ha_replica_labels);
+        if self.write_relabel_configs.is_empty() {
+            self.write_relabel_configs = published.write_relabel_configs;
+        }
+        self.retentions.extend(published.retentions);
+    }
 }
 
 /// A function that returns the name of the limit that removes a series at an age in milliseconds.

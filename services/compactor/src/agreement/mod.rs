@@ -14,7 +14,10 @@ use varve_model::{Error, TenantId};
 
 use self::published::read_all;
 pub(crate) use self::published::{Publication, published_limits};
-pub use self::published::{PublishedRetention, latest_retention, published_retentions};
+pub use self::published::{
+    PublishedRetention, latest_label_rules, latest_max_bucket_size, latest_retention,
+    published_retentions,
+};
 pub use self::publisher::{SkippedDelay, skip_retention_delay};
 use self::settings::{Settings, longer};
 use crate::{Compactor, Retention};

@@ -1,5 +1,6 @@
 //! Reads the retention settings that compactors have published in the bucket.
 
+use serde_json::Value;
 use varve_bucket::paths::{self, ObjectPath};
 use varve_bucket::{Bucket, ObjectInfo};
 use varve_model::{Error, Matcher, TenantId};
@@ -70,9 +71,36 @@ pub async fn latest_retention(
     tenant: &TenantId,
     parse: impl Fn(&str) -> Result<Vec<Matcher>, Error>,
 ) -> Result<Option<Retention>, Error> {
-    let current =
-        read_all(bucket).await?.into_iter().filter(|p| p.settings.held_until_ms.is_none());
-    Ok(current.max_by_key(|p| p.modified_ms).map(|p| p.settings.of(tenant).parse(parse)))
+    Ok(current_settings(bucket).await?.next_back().map(|settings| settings.of(tenant).parse(parse)))
+}
+
+/// Returns the `compactor.max_bucket_size` that a compactor has published last, or 0.
+///
+/// # Errors
+/// Fails if the bucket is unavailable.
+pub async fn latest_max_bucket_size(bucket: &Bucket) -> Result<u64, Error> {
+    Ok(current_settings(bucket).await?.next_back().map_or(0, |settings| settings.max_bucket_size))
+}
+
+/// Returns the [label rules](crate::LabelRules) of a tenant that a compactor has published last.
+///
+/// # Errors
+/// Fails if the bucket is unavailable.
+pub async fn latest_label_rules(
+    bucket: &Bucket,
+    tenant: &TenantId,
+) -> Result<Option<Value>, Error> {
+    let rules = current_settings(bucket).await?.rev().find_map(|settings| settings.label_rules);
+    Ok(rules.map(|mut rules| rules.tenants.remove(tenant.as_str()).unwrap_or(rules.default)))
+}
+
+/// Returns the published settings that are not holds, oldest first.
+async fn current_settings(
+    bucket: &Bucket,
+) -> Result<impl DoubleEndedIterator<Item = Settings>, Error> {
+    let mut all = read_all(bucket).await?;
+    all.sort_by_key(|publication| publication.modified_ms);
+    Ok(all.into_iter().map(|p| p.settings).filter(|settings| settings.held_until_ms.is_none()))
 }
 
 /// Returns the longest periods of a tenant and the highest `compactor.max_bucket_size` that any

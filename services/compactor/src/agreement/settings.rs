@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use varve_model::{Error, Matcher, TenantId};
 
-use crate::{Retention, RetentionSource};
+use crate::{LabelRules, Retention, RetentionSource};
 
 /// The retention settings of one compactor, as stored in the bucket. The default has no limits.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -18,6 +18,9 @@ pub(super) struct Settings {
     pub(super) max_bucket_size: u64,
     pub(super) default: Periods,
     pub(super) tenants: BTreeMap<String, Periods>,
+    /// Release 0.3.0 does not publish the label rules.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) label_rules: Option<LabelRules>,
 }
 
 /// The periods of a [`Retention`], in milliseconds. 0 means no limit.
@@ -130,6 +133,7 @@ impl Settings {
             max_bucket_size,
             default: Periods::of(&default),
             tenants: tenants.collect(),
+            label_rules: source.label_rules(),
         }
     }
 

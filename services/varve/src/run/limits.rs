@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use serde_json::json;
 use tokio::sync::watch;
-use varve_compactor::{Retention, RetentionSource};
+use varve_compactor::{LabelRules, Retention, RetentionSource};
 use varve_distributor::{Limits, Overrides};
 use varve_model::{METRIC_NAME, TenantId};
 use varve_querier::CostLimits;
@@ -68,6 +69,21 @@ impl RetentionSource for TenantLimits {
         let (default, tenants) = overrides.all();
         let tenants = tenants.iter().map(|(tenant, limits)| (tenant.clone(), retention(limits)));
         (retention(default), tenants.collect())
+    }
+
+    fn label_rules(&self) -> Option<LabelRules> {
+        let encode = |limits: &Limits| {
+            json!({
+                "ha_replica_labels": limits.ha_replica_labels,
+                "write_relabel_configs": limits.write_relabel_configs,
+            })
+        };
+        let overrides = Arc::clone(&self.0.borrow());
+        let (default, tenants) = overrides.all();
+        let default = encode(default);
+        let tenants = tenants.iter().map(|(tenant, limits)| (tenant.to_string(), encode(limits)));
+        let tenants = tenants.filter(|(_, rules)| *rules != default).collect();
+        Some(LabelRules { default, tenants })
     }
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use clap::Args;
 use futures::FutureExt;
 use varve_bucket::Bucket;
+use varve_compactor::{latest_label_rules, latest_max_bucket_size};
 use varve_migrate::Endpoint;
 use varve_migrate::commands::{ImportSource, import};
 use varve_migrate::import::{
@@ -17,6 +18,7 @@ use varve_model::{Error, METRIC_NAME, TenantId, format};
 use varve_runtime::config::ByteSize;
 use varve_runtime::{Clock, Files, SystemClock, memory};
 
+use super::backup::published_retention;
 use super::{
     check_may_write, cluster_format, context, ingesters, other_bucket, parse_external_labels,
     parse_range, parse_selector, tenant_check,
@@ -185,7 +187,6 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
     let (url, client) = file.map(|path| other_bucket(path, &config)).transpose()?.unzip();
     let source = flags.source(url.or(flags.source.clone()).unwrap_or_default())?;
     let mut options = flags.options(matches!(source, ImportSource::Server(_)))?;
-    options.max_bucket_size = config.compactor.max_bucket_size.0;
     options.tenant_header = config.server.tenant_header.as_str().to_owned();
     if !flags.dry_run {
         check_may_write(&config)?;
@@ -202,30 +203,38 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
     let has_settings = flags.flags.config_file.is_some() || config.retention_flag.is_some();
     let uses_published = !has_settings || ingesters.is_any_reachable();
     let (bucket, overrides) = (&context.catalog.bucket().clone(), &overrides);
+    let published_size = if uses_published { latest_max_bucket_size(bucket).await? } else { 0 };
+    let sizes = [config.compactor.max_bucket_size.0, published_size];
+    options.max_bucket_size = sizes.into_iter().filter(|size| *size > 0).min().unwrap_or(0);
     let limits = |tenant: TenantId| {
         async move {
-            let limits = overrides.tenant(&tenant);
-            let published = published_retention(bucket, &tenant).await?.filter(|_| uses_published);
-            Ok::<_, Error>(TenantLimits {
-                ha_replica_labels: limits.ha_replica_labels.clone(),
-                write_relabel_configs: limits.write_relabel_configs.clone(),
-                retentions: published.into_iter().chain([retention(limits)]).map(periods).collect(),
-            })
+            let configured = overrides.tenant(&tenant);
+            let mut limits = TenantLimits {
+                ha_replica_labels: configured.ha_replica_labels.clone(),
+                write_relabel_configs: configured.write_relabel_configs.clone(),
+                retentions: vec![periods(retention(configured))],
+            };
+            if uses_published {
+                limits.add(published_limits(bucket, &tenant).await?);
+            }
+            Ok(limits)
         }
         .boxed_local()
     };
     import(context, source, ingesters, check_tenant, options, &limits).await
 }
 
-/// Returns the retention of a tenant that a compactor has published last.
-async fn published_retention(
-    bucket: &Bucket,
-    tenant: &TenantId,
-) -> Result<Option<varve_compactor::Retention>, Error> {
-    let parse = |selector: &str| {
-        parse_selector("retention rule", selector).map_err(|e| Error::invalid(e.to_string()))
-    };
-    varve_compactor::latest_retention(bucket, tenant, parse).await
+/// Returns the limits of a tenant that a compactor has published last.
+async fn published_limits(bucket: &Bucket, tenant: &TenantId) -> Result<TenantLimits, Error> {
+    let rules = latest_label_rules(bucket, tenant).await?.map(serde_json::from_value);
+    let rules = rules.transpose().map_err(|error| {
+        Error::invalid(format!(
+            "failed to decode the published relabeling rules of tenant {tenant}: {error}; use the \
+             release that the cluster runs"
+        ))
+    })?;
+    let retentions = published_retention(bucket, tenant).await?.into_iter().map(periods).collect();
+    Ok(TenantLimits { retentions, ..rules.unwrap_or_default() })
 }
 
 fn periods(retention: varve_compactor::Retention) -> Retention {
