@@ -13,8 +13,8 @@ use varve_model::{Error, ErrorKind, TenantId, TimeRange};
 use varve_runtime::{Clock, random_bytes};
 
 use crate::blocks::is_damage;
-use crate::history::Origin;
 use crate::intact::Revisions;
+use crate::origin::Origin;
 use crate::state::StateObjects;
 use crate::{BlockStore, IN_FLIGHT, Result};
 
@@ -131,16 +131,7 @@ impl Backup {
             }
             summary => summary?,
         };
-        let Summary {
-            format,
-            complete_until_ms,
-            tenants,
-            blocks,
-            bytes,
-            missing,
-            last_sample_ms,
-            origin,
-        } = summary;
+        let format = summary.format;
         if format != FORMAT {
             return Err(Error::invalid(format!(
                 "snapshot {id} has format {format}, but this release reads only format {FORMAT}"
@@ -155,17 +146,15 @@ impl Backup {
                 range: TimeRange::new(start, end),
             })
         };
-        let tenants = tenants.iter().map(|name| tenant(name)).collect::<Result<_>>()?;
-        let missing = missing.into_iter().map(period).collect::<Result<_>>()?;
         Ok(SnapshotInfo {
             id,
-            complete_until_ms,
-            tenants,
-            blocks,
-            bytes,
-            missing,
-            last_sample_ms,
-            origin,
+            complete_until_ms: summary.complete_until_ms,
+            tenants: summary.tenants.iter().map(|name| tenant(name)).collect::<Result<_>>()?,
+            blocks: summary.blocks,
+            bytes: summary.bytes,
+            missing: summary.missing.into_iter().map(period).collect::<Result<_>>()?,
+            last_sample_ms: summary.last_sample_ms,
+            origin: summary.origin,
         })
     }
 

@@ -12,9 +12,10 @@ use varve_bucket::{Catalog, paths};
 use varve_model::{Error, ErrorKind, TenantId};
 
 use crate::backup::{catalog_path, revisions_path, state_path};
-use crate::history::{Origin, Succession, TenantCatalog};
+use crate::history::{Succession, TenantCatalog};
 use crate::intact::{Copies, Revisions};
 use crate::lock::{Lock, Operation};
+use crate::origin::Origin;
 use crate::restore::periods;
 use crate::state::StateObjects;
 use crate::transfer::Transfer;
@@ -52,14 +53,7 @@ impl Backup {
         skips_damaged: bool,
         progress: &Progress,
     ) -> Result<SnapshotInfo> {
-        let root = self.bucket.list_dir(&paths::root()).await?;
-        let is_inside = self.bucket.address().is_inside(&source.bucket().address());
-        if is_inside || root.dirs.iter().any(|dir| dir == paths::probe().as_str()) {
-            return Err(Error::invalid(format!(
-                "{} is part of a Varve bucket or of a plain copy; back up to another bucket or prefix",
-                self.url()
-            )));
-        }
+        self.check_location(source).await?;
         loop {
             let succession = Succession::examine(self, source, roles, skips_damaged).await?;
             let creation = Creation { backup: self, source, succession, skips_damaged, progress };
@@ -69,6 +63,33 @@ impl Backup {
                 return Ok(info);
             }
         }
+    }
+
+    /// Runs the checks with which [`Self::create`] starts. Writes nothing.
+    ///
+    /// # Errors
+    /// Fails if `create` would refuse the bucket of `source`, or if a bucket is unavailable.
+    pub async fn check(
+        &self,
+        source: &Catalog,
+        roles: &dyn Roles,
+        skips_damaged: bool,
+    ) -> Result<()> {
+        self.check_location(source).await?;
+        Succession::examine(self, source, roles, skips_damaged).await.map(drop)
+    }
+
+    /// Fails if the backup is inside a Varve bucket.
+    async fn check_location(&self, source: &Catalog) -> Result<()> {
+        let root = self.bucket.list_dir(&paths::root()).await?;
+        let is_inside = self.bucket.address().is_inside(&source.bucket().address());
+        if is_inside || root.dirs.iter().any(|dir| dir == paths::probe().as_str()) {
+            return Err(Error::invalid(format!(
+                "{} is part of a Varve bucket or of a plain copy; back up to another bucket or prefix",
+                self.url()
+            )));
+        }
+        Ok(())
     }
 
     /// Reads all objects of a snapshot and verifies their checksums. Returns the damaged blocks.
@@ -152,8 +173,10 @@ impl Creation<'_> {
         }
         info.complete_until_ms =
             succession.coverage.shipped_until_ms.unwrap_or(info.complete_until_ms);
+        let owner_since = succession.owner_since.as_ref().or(succession.history.as_ref());
         info.origin = Some(Origin {
             bucket: bucket.address(),
+            owner_since: owner_since.map_or_else(|| id.to_string(), String::clone),
             history: history.unwrap_or_else(|| id.to_string()),
             restored_ms: succession.restored_ms,
             markers,

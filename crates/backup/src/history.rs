@@ -5,17 +5,18 @@
 //! is refused, and so is a clone. An accepted loss and a move to another bucket start a new history.
 
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashSet};
 
-use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 use varve_bucket::catalog::CatalogContents;
-use varve_bucket::{BucketAddress, Catalog, MissingPeriod};
+use varve_bucket::{Catalog, MissingPeriod};
 use varve_model::date::CivilTime;
+use varve_model::shell::quote;
 use varve_model::{Error, ErrorKind, TenantId, TimeRanges};
 
 use crate::blocks::is_damage;
 use crate::losses::{CatalogChange, Comparison};
+use crate::origin::{Origin, with_origins};
 use crate::restore::{UNFINISHED, periods};
 use crate::restore_record::RestoreRecord;
 use crate::{Backup, BucketUse, Coverage, Result, Roles, SnapshotInfo};
@@ -23,26 +24,6 @@ use crate::{Backup, BucketUse, Coverage, Result, Roles, SnapshotInfo};
 /// The advice of each refusal.
 const START_ANEW: &str =
     "to start anew, back up to another bucket, prefix or directory, which keeps these snapshots";
-
-/// The bucket of a snapshot. Release 0.3.0 does not record it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Origin {
-    pub(crate) bucket: BucketAddress,
-    /// The ID of the first snapshot of the history.
-    pub(crate) history: String,
-    /// The time of the bucket's last restore, in milliseconds since the epoch.
-    pub(crate) restored_ms: Option<i64>,
-    /// The modification time of each tenant's catalog marker, in milliseconds since the epoch.
-    pub(crate) markers: BTreeMap<String, i64>,
-}
-
-impl Origin {
-    /// Returns whether `snapshot` belongs to this history.
-    pub(crate) fn includes(&self, snapshot: &SnapshotInfo) -> bool {
-        snapshot.id.to_string() >= self.history
-            && snapshot.origin.as_ref().is_none_or(|origin| origin.bucket == self.bucket)
-    }
-}
 
 /// A recent version of a tenant's catalog in the bucket.
 pub(crate) struct TenantCatalog<'a> {
@@ -103,6 +84,8 @@ pub(crate) struct Succession<'a> {
     predecessors: Vec<SnapshotInfo>,
     /// The ID of the first snapshot of the history that the bucket continues, if there is one.
     pub(crate) history: Option<String>,
+    /// The [`Origin::owner_since`] of the bucket, unless it starts or takes over the backup.
+    pub(crate) owner_since: Option<String>,
     /// Whether a comparison since the examination could not rule out a loss, which ends the history.
     pub(crate) is_unproven: Cell<bool>,
 }
@@ -122,15 +105,21 @@ impl<'a> Succession<'a> {
         let (bucket, address) = (source.bucket(), source.bucket().address());
         let mut snapshots = backup.readable_snapshots().await?;
         snapshots.reverse();
-        let origins = || snapshots.iter().filter_map(|of| Some((of, of.origin.as_ref()?)));
-        let own = origins().map(|(_, origin)| origin).find(|origin| origin.bucket == address);
-        let other = origins().next().filter(|(_, origin)| origin.bucket != address);
+        let origins = || with_origins(&snapshots);
+        let own_origins = || origins().filter(|(_, origin)| origin.bucket == address);
+        let own = own_origins().next().map(|(_, origin)| origin);
+        let other = origins().next().map(|(_, origin)| origin).filter(|of| of.bucket != address);
         let restore = RestoreRecord::read(bucket).await?;
         let restored_ms = restore.as_ref().map(|restore| restore.time_ms);
         let restore = restore.filter(|restore| match snapshots.first() {
             Some(newest) if newest.origin.is_none() => restore.time_ms > newest.time_ms(),
             _ => own.is_none_or(|own| own.restored_ms != restored_ms),
         });
+        // The earlier of two buckets keeps the backup, unless it has restored the later one's data.
+        let keeps_backup = own.zip(other).is_some_and(|(own, other)| own.precedes(other))
+            && restore.as_ref().is_none_or(|restore| {
+                own_origins().any(|(of, _)| Some(of.id.to_string()) == restore.snapshot)
+            });
         let coverage = roles.coverage(bucket).await?;
         let mut succession = Self {
             backup,
@@ -142,6 +131,7 @@ impl<'a> Succession<'a> {
             restore,
             predecessors: Vec::new(),
             history: None,
+            owner_since: None,
             is_unproven: Cell::new(false),
         };
         if succession.coverage.missing.contains(&UNFINISHED) && !accepts_losses {
@@ -152,31 +142,30 @@ impl<'a> Succession<'a> {
             return Err(Error::new(ErrorKind::Corrupt, text));
         }
         // Addresses are not unique, but only another cluster can have made a snapshot since the restore.
-        if let Some((newest, origin)) = origins().next()
+        if let Some((newest, origin)) =
+            origins().find(|(_, of)| !keeps_backup || of.bucket == address)
             && succession.restore.as_ref().is_some_and(|restore| newest.time_ms() > restore.time_ms)
         {
             return Err(succession.other_cluster(origin));
         }
-        match (own, other) {
-            // If two buckets have snapshots, the backup belongs to the one with the older history.
-            (Some(own), Some((_, other))) if succession.restore.is_none() => {
-                if other.history < own.history {
-                    return Err(succession.other_cluster(other));
-                }
-                succession.continue_history(Some(own), &snapshots).await?;
+        match other.filter(|_| !keeps_backup) {
+            None => {
+                succession.continue_history(own, &snapshots).await?;
+                succession.owner_since = own.map(|own| own.owner_since.clone());
             }
-            (_, Some((_, other))) => {
+            Some(other) => {
                 // A clone may have preceded the first snapshot that has this bucket's origin.
                 let mut unclaimed = snapshots.clone();
-                unclaimed.retain(|of| of.origin.is_none() && !other.includes(of));
-                let is_original = succession.restore.is_none()
-                    && succession.adopt(&Vec::from_iter(unclaimed.first())).await?.is_some();
-                match is_original {
-                    true => succession.continue_history(None, &unclaimed).await?,
-                    false => succession.take_over(other, &snapshots).await?,
+                unclaimed.retain(|of| of.origin.is_none() && of.id.to_string() < other.owner_since);
+                if own.is_none() && succession.restore.is_none() {
+                    let newest = Vec::from_iter(unclaimed.first());
+                    succession.owner_since = succession.adopt(&newest).await?;
+                }
+                match succession.owner_since {
+                    Some(_) => succession.continue_history(None, &unclaimed).await?,
+                    None => succession.take_over(other, &snapshots).await?,
                 }
             }
-            (own, None) => succession.continue_history(own, &snapshots).await?,
         }
         succession.is_unproven.set(false);
         Ok(succession)
@@ -204,14 +193,12 @@ impl<'a> Succession<'a> {
     /// Checks a bucket that replaces the bucket of `origin`, which has made the newest snapshot.
     async fn take_over(&mut self, origin: &Origin, snapshots: &[SnapshotInfo]) -> Result<()> {
         let since_ms = self.restore.as_ref().map(|restore| restore.time_ms);
-        let is_clone = match self.roles.use_of(&origin.bucket, since_ms).await {
-            BucketUse::Running => true,
-            BucketUse::Stopped => since_ms.is_none(),
-            BucketUse::Unknown => since_ms.is_none() && !self.has_markers(origin).await?,
-            BucketUse::Gone => false,
-        };
-        if is_clone {
-            return Err(self.other_cluster(origin));
+        match self.roles.use_of(&origin.bucket, since_ms).await {
+            BucketUse::Running => return Err(self.other_cluster(origin)),
+            BucketUse::Gone => {}
+            _ if since_ms.is_some() => {}
+            BucketUse::Unknown if self.has_markers(origin).await? => {}
+            BucketUse::Stopped | BucketUse::Unknown => return Err(self.unrestored_copy(origin)),
         }
         self.predecessors = snapshots.iter().filter(|of| origin.includes(of)).cloned().collect();
         let (lost, is_related) = self.compare_all().await?;
@@ -375,6 +362,16 @@ impl<'a> Succession<'a> {
             "{} has the snapshots of another cluster, whose bucket is {}; check the bucket's URL; {START_ANEW}",
             self.backup.url(),
             origin.bucket
+        );
+        Error::new(ErrorKind::Conflict, text)
+    }
+
+    /// Returns the refusal of a bucket that may be a plain copy of the bucket of `origin`.
+    fn unrestored_copy(&self, origin: &Origin) -> Error {
+        let text = format!(
+            "{}; if this bucket is a copy that has replaced that bucket, stop Varve, and run `varve restore {}` with the settings of this cluster",
+            self.other_cluster(origin).message,
+            quote(self.source.bucket().url())
         );
         Error::new(ErrorKind::Conflict, text)
     }

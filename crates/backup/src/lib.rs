@@ -19,6 +19,7 @@ mod history;
 mod intact;
 mod lock;
 mod losses;
+mod origin;
 mod prune;
 mod restore;
 mod restore_point;

@@ -4,11 +4,12 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use ulid::Ulid;
-use varve_bucket::ObjectPath;
+use varve_bucket::{BucketAddress, ObjectPath};
 use varve_model::{Error, ErrorKind};
 
 use crate::backup::{contents_dir, dir, time_of};
 use crate::lock::{Lock, Operation};
+use crate::origin::with_origins;
 use crate::state::delete_all;
 use crate::{Backup, IN_FLIGHT, Result};
 
@@ -42,17 +43,18 @@ impl Backup {
     /// files that no snapshot needs. An interrupted call leaves all remaining snapshots complete.
     ///
     /// # Errors
-    /// Fails if the backup is unavailable, has no snapshot, or if a remaining snapshot is unreadable.
-    pub async fn prune(&self, keep: Keep) -> Result<PruneReport> {
+    /// Returns `Conflict` if the newest snapshot was made from another bucket than `source`. Also fails
+    /// if the backup is unavailable, has no snapshot, or if a remaining snapshot is unreadable.
+    pub async fn prune(&self, keep: Keep, source: Option<&BucketAddress>) -> Result<PruneReport> {
         // The only remaining snapshot must not be an unreadable one.
         self.needed_dirs(&[self.snapshot(None).await?.id]).await?;
         self.with_lock(Operation::Prune, async |lock| {
             let is_in_use = self.is_running(Operation::Create).await?;
             let mut kept = self.snapshot_ids().await?;
-            let exempt = match keep.prunes_all_histories {
-                true => Vec::new(),
-                false => self.earlier_histories().await?,
-            };
+            let mut exempt = self.other_histories(source).await?;
+            if keep.prunes_all_histories {
+                exempt.clear();
+            }
             kept.retain(|id| !exempt.contains(id));
             let oldest_ms = self
                 .clock
@@ -72,12 +74,22 @@ impl Backup {
         .await
     }
 
-    /// Returns the snapshots that do not belong to the newest history.
-    async fn earlier_histories(&self) -> Result<Vec<Ulid>> {
+    /// Returns the snapshots that do not belong to the newest history. Fails if that history belongs to
+    /// another bucket than `source`.
+    async fn other_histories(&self, source: Option<&BucketAddress>) -> Result<Vec<Ulid>> {
         let all = self.readable_snapshots().await?;
-        let newest = all.iter().rev().find_map(|snapshot| snapshot.origin.as_ref());
-        let earlier = all.iter().filter(|of| newest.is_some_and(|newest| !newest.includes(of)));
-        Ok(earlier.map(|snapshot| snapshot.id).collect())
+        let Some((newest, origin)) = with_origins(&all).next_back() else { return Ok(Vec::new()) };
+        if let Some(source) = source.filter(|source| **source != origin.bucket) {
+            let text = format!(
+                "failed to prune {}: its newest snapshot was made from bucket {}, not from {source}; use the settings of that cluster, or back up this cluster first",
+                self.url(),
+                origin.bucket
+            );
+            return Err(Error::new(ErrorKind::Conflict, text));
+        }
+        // No backup has compared the later snapshots, which have no origin, with the bucket.
+        let others = all.iter().filter(|of| of.id > newest.id || !origin.includes(of));
+        Ok(others.map(|snapshot| snapshot.id).collect())
     }
 
     /// Returns the directories that hold the objects of `snapshots`.

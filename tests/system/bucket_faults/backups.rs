@@ -171,6 +171,11 @@ fn guide_backs_up_and_restores_between_s3_buckets() {
     assert_contains(&run([""; 2], "--keep-within").expect_err("it is a clone"), "another cluster");
     varve.terminate();
 
+    assert_contains(
+        &run([""; 2], "backup prune").expect_err("it is a clone"),
+        "not from s3://varve-replica",
+    );
+    fs::write(dir.join("varve.yaml"), config("varve")).expect("use the original bucket");
     assert_contains(&run([""; 2], "backup prune").expect("prune"), "kept 1 snapshots");
     assert_contains(
         &run([""; 2], "backup list").expect("list and verify"),
@@ -285,16 +290,29 @@ fn copy_without_a_block_is_rebuilt_with_a_warning_and_fails_verification() {
 
     assert_contains(&tool(dir, "varve", &["rebuild-catalog"]).expect("rebuild"), "warning");
     assert_contains(&tool(dir, "varve", &["verify"]).expect_err("a period is missing"), "missing");
+    let export = |flags: &str| {
+        shell(dir, &format!("varve tools export out --tenant t --config-file varve.yaml {flags}"))
+    };
+    for format in ["--format tsdb", "--format parquet --bucket-only"] {
+        assert_contains(&export(format).expect_err("a period is missing"), "acknowledge-loss 0");
+        assert!(!dir.join("out").exists(), "the refused export has written");
+    }
     let second = Varve::new(BINARY, "second", dir).config(&bucket).started();
     acknowledge_loss(&second, dir);
     assert_count(&second, "m", 10);
     tool(dir, "second", &["verify"]).expect("verify the bucket");
+    assert_contains(&export("").expect("export"), "10 samples exported");
 }
 
 /// Stops `varve`, and spares a restore the wait for the next health probe.
 fn stop(varve: &mut Varve, bucket: &Path) {
     varve.terminate();
-    let probe = fs::File::options().write(true).open(bucket.join("__varve/written"));
+    date_probe_back(bucket);
+}
+
+fn date_probe_back(bucket: &Path) {
+    fs::create_dir_all(bucket.join("__varve")).expect("create the bucket");
+    let probe = fs::File::create(bucket.join("__varve/written"));
     probe.and_then(|file| file.set_modified(std::time::UNIX_EPOCH)).expect("date the probe back");
 }
 
@@ -409,10 +427,85 @@ fn schedule_survives_an_upgrade_and_damage_but_not_an_emptied_bucket() {
     delete_dir(&path);
     delete_dir(&varve.data_dir());
     varve.start();
-    write(&varve, "m", days_ago(1));
+    write(&varve, "m", SystemClock.now_ms());
     assert_contains(&run(scheduled).expect_err("the history is lost"), "to start anew");
-    run("backup --skip-damaged-blocks").expect("accept the loss");
+    assert!(!path.join("t/blocks").exists(), "the refused backup has shipped");
+    run("backup --ship --skip-damaged-blocks").expect("accept the loss");
     assert_contains(&run(scheduled).expect("continue the schedule"), "kept 2 snapshots");
     let pruned = run("prune backup --keep-last 1 --all-histories");
     assert_contains(&pruned.expect("prune"), "kept 1 snapshots");
+}
+
+#[test]
+fn backup_ships_with_authentication() {
+    let temp = temp_dir();
+    let (dir, (bucket, _)) = (temp.path(), local_bucket(temp.path()));
+    let mut varve = Varve::new(BINARY, "varve", dir).config(&bucket).started();
+    write(&varve, "m", SystemClock.now_ms());
+    varve.kill();
+    fs::write(dir.join("tools.yaml"), &bucket).expect("write the settings of the backup");
+    let token = dir.join("token");
+    fs::write(&token, "0123456789abcdef0123456789abcdef").expect("write the token");
+    let user = format!("{{name: ann, token_file: {token:?}, tenants: ['*'], allow: [admin]}}");
+    varve.set_config(&format!("{bucket}auth: {{inline: {{users: [{user}]}}}}\n"));
+    varve.start();
+    assert_eq!(varve.try_ship().status, 401);
+    let output = shell(dir, "varve backup backup --ship --config-file tools.yaml");
+    assert_contains(&output.expect("back up"), "with 1 tenants");
+}
+
+#[test]
+fn original_keeps_the_backup_that_a_clone_or_a_copy_has_used() {
+    let temp = temp_dir();
+    let (dir, (bucket, path)) = (temp.path(), local_bucket(temp.path()));
+    let mut varve = Varve::new(BINARY, "varve", dir).config(&bucket).started();
+    let run =
+        |bucket: &str, args: &str| shell(dir, &format!("varve {args} --bucket-url ./{bucket}"));
+    let mut outputs = Vec::new();
+    for day in [9, 8] {
+        write(&varve, "m", days_ago(day));
+        varve.ship();
+        outputs.push(run("bucket", "backup backup").expect("back up"));
+    }
+    stop(&mut varve, &path);
+    let [first, second] = [0, 1].map(|at| snapshot_id(&outputs[at]));
+    let scheduled = "backup backup --keep-last 1";
+
+    // The clone of a stopped cluster cannot be told from its replacement.
+    date_probe_back(&dir.join("clone"));
+    run("clone", "restore backup").expect("restore a clone");
+    run("clone", scheduled).expect("back up the clone");
+    assert_contains(&run("bucket", "restore backup").expect_err("two snapshots fit"), second);
+    run("bucket", &format!("restore backup --snapshot {first} --yes")).expect("restore");
+    assert_contains(&run("clone", scheduled).expect("back up the clone"), "kept 3 snapshots");
+    // The original starts a later history than the clone.
+    assert_contains(&run("bucket", scheduled).expect("back up"), "kept 4 snapshots");
+    assert_contains(&run("clone", scheduled).expect_err("it is a clone"), "another cluster");
+    run("clone", "backup prune backup --keep-last 1 --all-histories").expect_err("it is a clone");
+
+    for file in files(&path) {
+        let copy = dir.join("copy").join(file.strip_prefix(&path).expect("list the bucket"));
+        fs::create_dir_all(copy.parent().expect("find the directory")).expect("create it");
+        fs::copy(file, copy).expect("copy the bucket");
+    }
+    delete_dir(&path);
+    date_probe_back(&dir.join("copy"));
+    let refusal = run("copy", scheduled).expect_err("the copy may be a clone");
+    run(
+        "copy",
+        refusal.split("`varve ").nth(1).and_then(|rest| rest.split('`').next()).expect(&refusal),
+    )
+    .expect("follow the advice");
+    assert_contains(&run("copy", scheduled).expect("back up the copy"), "kept 5 snapshots");
+    let pruned = shell(dir, "varve backup prune backup --keep-last 1 --all-histories");
+    assert_contains(&pruned.expect("prune without the settings of a cluster"), "kept 1 snapshots");
+}
+
+#[test]
+fn catalog_is_not_rebuilt_in_an_empty_bucket() {
+    let temp = temp_dir();
+    let output =
+        shell(temp.path(), "varve tools bucket rebuild-catalog --tenants t --bucket-url ./bucket");
+    assert_contains(&output.expect_err("the bucket is empty"), "check --bucket-url");
+    assert!(!temp.path().join("bucket/t").exists());
 }

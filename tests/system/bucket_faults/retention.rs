@@ -1,5 +1,7 @@
 //! The guards that keep retention from deleting data by mistake.
 
+use serde_json::json;
+use varve_model::DAY_MS;
 use varve_tests::client::Client;
 use varve_tests::process::wait_for;
 use varve_tests::varve::{NO_RETENTION_DELAY, Varve};
@@ -137,4 +139,24 @@ fn shortened_retention_removes_and_refuses_nothing_until_its_delay_is_skipped() 
     varve.compact(&[]);
     wait_for_count(&varve, "m", 10);
     assert!(varve.metric("varve_compactor_pending_retention_timestamp_seconds") < 1.0);
+}
+
+#[test]
+fn skipping_the_delay_fails_while_another_compactor_keeps_more() {
+    let dir = temp_dir();
+    let (bucket, path) = local_bucket(dir.path());
+    std::fs::write(dir.path().join("varve.yaml"), bucket).expect("write the configuration");
+    let published = path.join("__varve/retention");
+    std::fs::create_dir_all(&published).expect("create the bucket");
+    for (node, days, held_until_ms) in
+        [("a", 7, None), ("hold", 30, Some(i64::MAX)), ("b", 30, None)]
+    {
+        let periods =
+            json!({"rules": [], "others": days * DAY_MS, "raw": 0, "five_minutes": 0, "hour": 0});
+        let settings = json!({"node": node, "held_until_ms": held_until_ms, "max_bucket_size": 0, "default": periods, "tenants": {}});
+        std::fs::write(published.join(node), settings.to_string()).expect("publish the settings");
+    }
+    let error = tool(dir.path(), "varve", &["apply-retention"]).expect_err("b keeps more");
+    assert!(error.contains("--stopped b"), "{error}");
+    tool(dir.path(), "varve", &["apply-retention", "--stopped", "b"]).expect("skip the delay");
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ulid::Ulid;
 use varve_backup::{Backup, Keep, Progress, PruneReport, Roles};
-use varve_bucket::Catalog;
+use varve_bucket::{BucketAddress, Catalog};
 
 use super::{CommandError, PrintFn};
 use crate::table::{self, bytes, describe_missing, utc, utc_or_unknown};
@@ -153,9 +153,10 @@ pub async fn verify_snapshot(
 pub async fn prune_snapshots(
     backup: &Backup,
     keep: Keep,
+    source: Option<&BucketAddress>,
     print: PrintFn,
 ) -> Result<(), CommandError> {
-    let PruneReport { removed, kept, exempt, freed_bytes } = backup.prune(keep).await?;
+    let PruneReport { removed, kept, exempt, freed_bytes } = backup.prune(keep, source).await?;
     removed.iter().try_for_each(|id| print(&format!("removed snapshot {id}")))?;
     if exempt > 0 {
         print(&format!(

@@ -15,7 +15,7 @@ use ulid::Ulid;
 use varve_backup::{Backup, BucketUse, Coverage, Expiry, Keep, Roles, TenantState};
 use varve_bucket::{Bucket, BucketAddress, BucketConfig, paths};
 use varve_cluster::BucketCoverage;
-use varve_compactor::{Retention, latest_retention};
+use varve_compactor::{Retention, latest_max_bucket_size, latest_retention};
 use varve_config::Config;
 use varve_migrate::commands;
 use varve_model::{Error, TenantId};
@@ -192,11 +192,16 @@ pub(crate) async fn run(
         None => {
             let config = flags.config()?;
             let (source, backup) = (context(&config)?.catalog, location.open(&config)?);
-            let shipped = if ship { ship_samples(&config, source.bucket()).await } else { Ok(()) };
-            let roles = StoredRoles(&config);
+            let (roles, mut shipped) = (StoredRoles(&config), Ok(()));
+            if ship {
+                // A shipment would write to a bucket that may have to be restored.
+                backup.check(&source, &roles, skip_damaged_blocks).await?;
+                shipped = ship_samples(&config, source.bucket()).await;
+            }
             commands::create_snapshot(&source, &backup, &roles, skip_damaged_blocks, print).await?;
             if let Some(keep) = keep.keep() {
-                commands::prune_snapshots(&backup, keep, print).await?;
+                commands::prune_snapshots(&backup, keep, Some(&source.bucket().address()), print)
+                    .await?;
             }
             Ok(shipped.map_err(ShipError)?)
         }
@@ -210,7 +215,19 @@ pub(crate) async fn run(
         Some(BackupCommand::Prune { all_histories, keep, location, flags }) => {
             let keep = keep.keep().ok_or("pass --keep-last or --keep-within")?;
             let keep = Keep { prunes_all_histories: all_histories, ..keep };
-            commands::prune_snapshots(&location.open_existing(&flags.config()?)?, keep, print).await
+            let config = flags.config()?;
+            // A command without the settings of a cluster has the default directory as its bucket.
+            let source = match missing_directory(&config.bucket_url()) {
+                Some(_) => None,
+                None => Some(context(&config)?.catalog.bucket().address()),
+            };
+            commands::prune_snapshots(
+                &location.open_existing(&config)?,
+                keep,
+                source.as_ref(),
+                print,
+            )
+            .await
         }
     }
 }
@@ -270,7 +287,8 @@ impl Roles for StoredRoles<'_> {
             is_past: Box::new(move |labels, age_ms, is_raw| {
                 retention.exceeded_limit(labels, age_ms, is_raw).is_some()
             }),
-            has_size_limit: self.0.compactor.max_bucket_size.0 > 0,
+            has_size_limit: self.0.compactor.max_bucket_size.0 > 0
+                || latest_max_bucket_size(bucket).await? > 0,
         })
     }
 

@@ -144,7 +144,7 @@ pub(super) async fn check_no_loss(
     });
     loss.map_or(Ok(()), |loss| {
         let command = format!("varve cluster acknowledge-loss {}", loss.node);
-        Err(format!("the export is incomplete, because {loss}; to accept the loss, run: {command}")
+        Err(format!("the time range of the export is incomplete, because {loss}; to accept the loss, run: {command}")
             .into())
     })
 }

@@ -14,6 +14,7 @@ use varve_querier::record_export;
 use varve_runtime::config::HumanDuration;
 use varve_tsdb::StartTimestamps;
 
+use super::bucket::check_no_loss;
 use super::{context, ingesters, other_bucket, parse_external_labels, parse_selector, parse_time};
 use crate::cli::{Failure, RunFlags, print_warning};
 
@@ -88,6 +89,7 @@ pub(super) async fn run(flags: ExportFlags) -> Result<(), Failure> {
     let range = super::parse_range(flags.start.as_deref(), flags.end.as_deref(), i64::MAX)?;
     let (catalog, ExportOptions { tenant, start, end, selectors, .. }) =
         (context.catalog.clone(), options.clone());
+    check_no_loss(&config, catalog.bucket(), &tenant, range).await?;
     let outcome = if flags.format == Format::Tsdb {
         export(context, &destination, options, flags.raw_only).await
     } else {
@@ -105,7 +107,8 @@ pub(super) async fn run(flags: ExportFlags) -> Result<(), Failure> {
         record_use(&config, &catalog, &tenant, &selectors).await;
     }
     outcome?;
-    super::bucket::check_no_loss(&config, catalog.bucket(), &tenant, range).await
+    // The cluster may have recorded a loss during the export.
+    check_no_loss(&config, catalog.bucket(), &tenant, range).await
 }
 
 /// Keeps the exported metrics off the list of unused metrics. An export needs only read access to the

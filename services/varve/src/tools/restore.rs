@@ -66,13 +66,13 @@ pub(crate) async fn run(flags: RestoreFlags) -> Result<(), Failure> {
     let undo = Undo { deletions: flags.undo_deletion.iter().copied().collect(), purges };
     let options = RestoreOptions { undo, dry_run: flags.dry_run, may_discard: flags.yes };
     let selection = flags.selection()?;
-    let point = RestorePoint::read(
-        &flags.location.open_existing(&config)?,
-        (flags.snapshot, &flags.ignore_snapshot),
-        &StoredRoles(&config),
-    )
-    .await?;
+    let backup = flags.location.open_existing(&config)?;
+    let snapshots = (flags.snapshot, &flags.ignore_snapshot[..]);
+    let point = RestorePoint::read(&backup, snapshots, &StoredRoles(&config)).await?;
     let context = context(&config)?;
+    if flags.snapshot.is_none() {
+        backup.check_default_snapshot(&context.catalog.bucket().address()).await?;
+    }
     let Some(selection) = selection else {
         return restore_bucket(point, &context.catalog, &StoredRoles(&config), &options, print)
             .await;

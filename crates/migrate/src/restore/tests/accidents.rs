@@ -52,7 +52,10 @@ impl Schedule {
         let (backup, before) = (self.backup(site), self.objects().await);
         let created = backup.create(source, &ShippingRoles, skips, &Progress::default()).await;
         match &created {
-            Ok(_) => drop(backup.prune(Keep { last: 1, ..Keep::default() }).await.unwrap()),
+            Ok(_) => {
+                let keep = Keep { last: 1, ..Keep::default() };
+                backup.prune(keep, Some(&source.bucket().address())).await.unwrap();
+            }
             Err(error) => {
                 assert!(error.to_string().contains("to start anew"), "{error}");
                 assert_eq!(self.objects().await, before, "a refused backup has written");
@@ -213,7 +216,13 @@ async fn clone_prunes_no_snapshot_of_the_original(
     schedule.run(site, &clone, false).await.unwrap();
     let of_clone = schedule.run(site, &clone, false).await.unwrap();
     assert_eq!(schedule.ids(site).await, [snapshot, of_clone]);
+    let (backup, address) = (schedule.backup(site), source(site).bucket().address());
+    let all = Keep { prunes_all_histories: true, ..Keep::default() };
+    assert_eq!(backup.prune(all, Some(&address)).await.unwrap_err().kind, ErrorKind::Conflict);
+    let refusal = backup.check_default_snapshot(&address).await.unwrap_err().message;
+    assert!(refusal.contains(&format!("--snapshot {snapshot}")), "{refusal}");
     let of_original = schedule.run(site, &source(site), false).await.unwrap();
     assert_eq!(schedule.ids(site).await, [of_clone, of_original]);
     assert_eq!(schedule.run(site, &clone, true).await.unwrap_err().kind, ErrorKind::Conflict);
+    backup.check_default_snapshot(&clone.bucket().address()).await.unwrap();
 }

@@ -108,7 +108,7 @@ impl Backups {
         let mut gate = store.hold_nth(rng.random_range(1..80));
         tokio::select! {
             biased;
-            report = backup.prune(Keep { last: rng.random_range(0..3), within, ..Keep::default() }) => drop(report.unwrap()),
+            report = backup.prune(Keep { last: rng.random_range(0..3), within, ..Keep::default() }, None) => drop(report.unwrap()),
             // The next backup waits until the lock has expired.
             () = gate.arrived() => history.site.advance(HOUR_MS),
         }
