@@ -130,6 +130,23 @@ fn test_binaries_are_justified_in_contributing_guide() {
 }
 
 #[test]
+fn libraries_with_unit_tests_are_tested() {
+    let (sources, attribute) = (files("rs"), Regex::new(r"#\[(tokio::)?test").expect("a regex"));
+    let mut violations = Vec::new();
+    for package in packages() {
+        let targets = package["targets"].as_array().expect("the package has a target list");
+        for library in targets.iter().filter(|t| t["kind"][0] == "lib" && t["test"] == false) {
+            let dir = Path::new(library["src_path"].as_str().expect("a path")).with_file_name("");
+            let own = sources.iter().filter(|path| path.starts_with(&dir));
+            violations.extend(own.filter(|path| attribute.is_match(&read(path))).map(|path| {
+                format!("the tests in {} do not run: remove `test = false`", path.display())
+            }));
+        }
+    }
+    assert_no_violations(violations);
+}
+
+#[test]
 fn imports_follow_the_layer_table() {
     let table = layer_table();
     let mut violations = Vec::new();

@@ -1,6 +1,10 @@
 //! Tests the runner on a shell script that imitates a test program.
 #![allow(clippy::unwrap_used, reason = "tests panic on failure")]
 
+#[path = "../src/cpu_load.rs"]
+#[expect(dead_code, reason = "only the unit tests of the module run here")]
+mod cpu_load;
+
 use std::process::Command;
 
 use serde_json::json;
