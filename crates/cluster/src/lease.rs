@@ -175,7 +175,9 @@ impl Member {
             return Ok(false);
         }
         // The record also covers the late samples that arrived after the last renewal.
-        let oldest = match (read, read_record(&*self.store, only).await?) {
+        let record = read_record(&*self.store, only).await?;
+        let shipped_ms = record.map_or(i64::MIN, |record| record.last_bound());
+        let oldest = match (read, record) {
             _ if stopped => None,
             (Some(lease), Some(record)) => Some(record.lower(lease.oldest(), lease.written_ms)),
             (Some(lease), None) => Some(lease.oldest()),
@@ -187,6 +189,7 @@ impl Member {
             let is_only = matches!(&table.nodes[..], [only] if only.number == number);
             if is_only {
                 table.forget_node(number, oldest, now_ms);
+                table.shorten_loss(number, shipped_ms, now_ms);
             }
             Ok(is_only)
         };

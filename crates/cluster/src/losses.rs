@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use ulid::Ulid;
 use varve_model::date::CivilTime;
 use varve_model::{Error, ErrorKind, TimeRange, WINDOW_MS};
 use varve_wire::nodes::node_label;
@@ -64,12 +65,17 @@ impl Loss {
     #[must_use]
     pub fn bounded(&self, late_ms: i64) -> Self {
         let mut loss = self.clone();
-        if self.node != 0 && self.from_ms == i64::MIN {
-            // Without a recorded time, samples wait for the end of their window and for the upload.
-            let accepted_ms = self.accepted_after_ms.unwrap_or(self.to_ms).min(self.to_ms);
+        if self.has_unknown_start() {
+            let accepted_ms = self.accepted_after_ms.unwrap_or(i64::MIN).min(self.to_ms);
+            // Samples wait for the end of their window and for the upload.
             loss.from_ms = accepted_ms.saturating_sub(2 * WINDOW_MS).saturating_sub(late_ms);
         }
         loss
+    }
+
+    /// Returns whether a disk was lost, and the start of the range is unknown.
+    fn has_unknown_start(&self) -> bool {
+        self.node != 0 && self.from_ms == i64::MIN
     }
 
     /// Returns whether samples in `range` may be lost.
@@ -105,6 +111,30 @@ impl fmt::Display for Loss {
 }
 
 impl Table {
+    /// Dates each loss of unknown start that has no date, such as a loss that release 0.3.0 has
+    /// recorded. Node IDs ascend, so the node has joined after all nodes with lower IDs.
+    pub(crate) fn date_losses(&mut self) {
+        let founded = self.cluster.parse::<Ulid>().ok();
+        let founded_ms = founded.and_then(|id| i64::try_from(id.timestamp_ms()).ok());
+        let acknowledged = self.acknowledged_losses.iter_mut().filter_map(|one| one.loss.as_mut());
+        for loss in self.losses.iter_mut().chain(acknowledged) {
+            if loss.has_unknown_start() && loss.accepted_after_ms.is_none() {
+                let earlier = self.nodes.iter().rfind(|node| node.number <= loss.node);
+                loss.accepted_after_ms = earlier.map(|node| node.since_ms).or(founded_ms);
+            }
+        }
+    }
+
+    /// Shortens the loss of unknown start that was recorded for `node` at `now_ms`. The node has
+    /// shipped the samples that it accepted before `shipped_ms`, which is `i64::MIN` if unknown.
+    pub(crate) fn shorten_loss(&mut self, node: u64, shipped_ms: i64, now_ms: i64) {
+        for loss in &mut self.losses {
+            if loss.has_unknown_start() && (loss.node, loss.to_ms) == (node, now_ms) {
+                loss.accepted_after_ms = loss.accepted_after_ms.max(Some(shipped_ms));
+            }
+        }
+    }
+
     /// Moves the losses of `nodes` to the acknowledged losses, and adds the losses that `others`
     /// describe. Returns whether the table has changed.
     ///

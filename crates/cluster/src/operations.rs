@@ -47,10 +47,11 @@ impl Member {
             );
             return Err(Error::new(ErrorKind::Execution, text));
         }
-        let (oldest, now) = (self.oldest_unshipped(node).await?, self.clock.now_ms());
+        let ((oldest, shipped_ms), now) = (self.oldest_unshipped(node).await?, self.clock.now_ms());
         let forget_node = |table: &mut Table| {
             let is_there = table.node(number).is_some();
             table.forget_node(number, oldest, now);
+            table.shorten_loss(number, shipped_ms, now);
             Ok(is_there)
         };
         self.change(forget_node).await

@@ -256,9 +256,11 @@ impl Table {
         serde_json::from_slice::<Self>(bytes)?.checked()
     }
 
-    /// Returns the table if it is consistent.
-    pub(crate) fn checked(self) -> Result<Self, TableError> {
-        self.check().map_err(TableError::Corrupt).map(|()| self)
+    /// Returns a received table with its losses dated, if it is consistent.
+    pub(crate) fn checked(mut self) -> Result<Self, TableError> {
+        self.check().map_err(TableError::Corrupt)?;
+        self.date_losses();
+        Ok(self)
     }
 
     /// Encodes the table as the JSON that is stored in the bucket.
@@ -375,7 +377,7 @@ impl Table {
     /// timestamps, or `None` if the node had no unshipped samples.
     pub(crate) fn forget_node(&mut self, node: u64, oldest_ms: Option<i64>, now_ms: i64) {
         if let Some(oldest_ms) = oldest_ms {
-            self.record_loss(node, |_| true, (oldest_ms, now_ms), 0);
+            self.record_loss(node, |_| true, (oldest_ms, now_ms));
         }
         self.remove_from_groups(node, |_| true);
         self.nodes.retain(|other| other.number != node);
@@ -383,13 +385,11 @@ impl Table {
 
     /// Records a possible loss for each unshipped group for which `of` returns true, and of which a
     /// majority is gone without `node`. Call this before the node is removed from the groups.
-    /// The samples that the node accepted up to `kept_ms` are safe. That time is 0 if it is unknown.
     fn record_loss(
         &mut self,
         node: u64,
         of: impl Fn(&[Replica]) -> bool,
         (from_ms, to_ms): (i64, i64),
-        kept_ms: i64,
     ) {
         let mut partitions = BTreeSet::new();
         let mut has_any_tenant = self.reach_since == 0;
@@ -413,8 +413,8 @@ impl Table {
         }
         let name = self.node(node).map(|node| node.info.name.clone()).unwrap_or_default();
         let partitions = (!has_any_tenant).then_some(partitions);
-        let joined_ms = self.node(node).map(|node| node.since_ms).filter(|_| from_ms == i64::MIN);
-        let accepted_after_ms = joined_ms.map(|joined_ms| joined_ms.max(kept_ms));
+        let joined_ms = self.node(node).map(|node| node.since_ms);
+        let accepted_after_ms = joined_ms.filter(|_| from_ms == i64::MIN);
         let tenant = None;
         self.losses.push(Loss {
             node,
@@ -443,7 +443,8 @@ impl Table {
         if !self.groups().any(|(_, group)| group.iter().any(|replica| replica.node == node)) {
             return false;
         }
-        self.record_loss(node, |_| true, (i64::MIN, now_ms), shipped_ms);
+        self.record_loss(node, |_| true, (i64::MIN, now_ms));
+        self.shorten_loss(node, shipped_ms, now_ms);
         self.remove_from_groups(node, |group| group.len() > 1);
         true
     }
@@ -452,7 +453,7 @@ impl Table {
     /// possible loss of the samples since `oldest_ms`.
     pub(crate) fn remove_replica(&mut self, replica: Replica, oldest_ms: i64, now_ms: i64) {
         let has_replica = |group: &[Replica]| group.contains(&replica);
-        self.record_loss(replica.node, has_replica, (oldest_ms, now_ms), 0);
+        self.record_loss(replica.node, has_replica, (oldest_ms, now_ms));
         self.remove_from_groups(replica.node, has_replica);
     }
 

@@ -31,11 +31,20 @@ pub(crate) struct UnshippedRecord {
     oldest_ms: Option<i64>,
     /// Whether the process has stopped with no unshipped samples.
     stopped_empty: bool,
+    /// The last known bound, if `oldest_ms` is `i64::MIN` because some replicas are not open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    last_bound_ms: Option<i64>,
 }
 
 impl UnshippedRecord {
     fn bound(&self) -> i64 {
         oldest_since(self.oldest_ms, self.written_ms)
+    }
+
+    /// Returns the last known bound, or `i64::MIN` if there is none. Unlike the current bound, it
+    /// does not cover the late samples that have arrived since.
+    pub(crate) fn last_bound(&self) -> i64 {
+        self.last_bound_ms.unwrap_or_else(|| self.bound())
     }
 
     /// Returns the time up to which the node has shipped all samples at `now_ms`, if it is known. A
@@ -81,6 +90,7 @@ impl Member {
                 written_ms: self.clock.now_ms(),
                 oldest_ms,
                 stopped_empty: false,
+                last_bound_ms: None,
             };
             highest_ms = highest_ms.max(record.bound());
             let is_due = published.is_none_or(|last| record.supersedes(&last, highest_ms));
@@ -98,27 +108,36 @@ impl Member {
     /// Records in the bucket that this ingester has no unshipped samples, and whether it has stopped.
     pub(crate) async fn publish_stopped_empty(&self, stopped_empty: bool) -> Result<(), Error> {
         let written_ms = self.clock.now_ms();
-        self.write_record(UnshippedRecord { written_ms, oldest_ms: None, stopped_empty }).await
+        self.write_record(UnshippedRecord {
+            written_ms,
+            oldest_ms: None,
+            stopped_empty,
+            last_bound_ms: None,
+        })
+        .await
     }
 
-    /// Returns the lower bound in this node's record, if the bucket has a valid record.
+    /// Returns the last known bound in this node's record, if the bucket has a valid record.
     pub(crate) async fn recorded_bound(&self) -> Result<Option<i64>, Error> {
         let record = read_record_of(&*self.store, &self.info.data_dir_id).await?;
-        Ok(record.map(|record| record.bound()))
+        Ok(record.map(|record| record.last_bound()))
     }
 
-    async fn write_record(&self, record: UnshippedRecord) -> Result<(), Error> {
+    async fn write_record(&self, mut record: UnshippedRecord) -> Result<(), Error> {
+        if record.bound() == i64::MIN {
+            record.last_bound_ms = self.recorded_bound().await?;
+        }
         let bytes = serde_json::to_vec(&record);
         let bytes = bytes.map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))?;
         self.store.write_note(&record_name(&self.info.data_dir_id), bytes.into()).await
     }
 
     /// Returns a lower bound on the timestamps of the unshipped samples of a node that is down:
-    /// `None` if it has none, and `i64::MIN` if nothing is known.
+    /// `None` if it has none, and `i64::MIN` if it is unknown. Also returns the last known bound.
     ///
     /// # Errors
     /// Fails if the bucket is unavailable.
-    pub(crate) async fn oldest_unshipped(&self, node: &Node) -> Result<Option<i64>, Error> {
+    pub(crate) async fn oldest_unshipped(&self, node: &Node) -> Result<(Option<i64>, i64), Error> {
         let record = read_record(&*self.store, node).await?;
         let status = self.status().await.nodes.into_iter().find(|other| other.node == node.number);
         let (reported, last_seen_ms) =
@@ -126,7 +145,7 @@ impl Member {
         // Release 0.1.0 accepts writes even if it cannot revoke the record of its shutdown.
         let has_restarted =
             |record: UnshippedRecord| last_seen_ms > record.written_ms + SHUTDOWN_SLACK_MS;
-        Ok(match (record, reported) {
+        let oldest = match (record, reported) {
             (Some(record), _) if record.stopped_empty && !has_restarted(record) => None,
             (Some(record), i64::MIN) => Some(record.bound()),
             // The node may have accepted late samples while it could not reach the controller.
@@ -134,7 +153,8 @@ impl Member {
                 Some(record.lower(reported, last_seen_ms))
             }
             (_, reported) => Some(reported),
-        })
+        };
+        Ok((oldest, record.map_or(i64::MIN, |record| record.last_bound())))
     }
 
     /// Updates the lower bounds on unshipped sample timestamps for the controller and for the nodes

@@ -1,13 +1,14 @@
 //! Tests for the tenants and the time range of a recorded data loss.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
 use varve_model::{DAY_MS, TimeRange};
 
 use super::world::{ALL, World, simulate};
-use crate::{Loss, Table, Topology, partition_order};
+use crate::{Loss, Table, TableStore, Topology, partition_order};
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// The window of a late sample, which is years before the simulated time.
@@ -109,6 +110,56 @@ fn loss_of_an_isolated_node_covers_late_samples_since_its_last_report() {
         let controller = world.running().next().unwrap().clone();
         controller.forget(2).await.unwrap();
         assert_eq!(loss_starts(&world), [LATE_MS]);
+    });
+}
+
+#[test]
+fn loss_of_a_node_with_unopened_replicas_counts_from_its_last_known_shipment() {
+    for nodes in [1, 2] {
+        simulate(1, |mut world| async move {
+            start_unreplicated(&mut world, nodes).await;
+            let (mut table, machine) = (world.newest(), nodes - 1);
+            let joined_ms = table.nodes[machine].since_ms;
+            table.version += 1;
+            table.nodes[machine].since_ms -= 100 * DAY_MS;
+            let store: Arc<dyn TableStore> = world.store.clone();
+            assert!(store.publish(&table).await.unwrap());
+            sleep(MINUTE / 2).await;
+            // The node restarts twice, and cannot open a replica.
+            for _ in 0..2 {
+                world.kill(machine).await;
+                *world.machines[machine].oldest_ms.lock() = Some(i64::MIN);
+                world.start(machine).await;
+                sleep(3 * MINUTE / 2).await;
+            }
+            world.kill(machine).await;
+            if nodes == 1 {
+                let replacement = world.add(ALL);
+                world.start(replacement).await;
+                sleep(5 * MINUTE).await;
+            } else {
+                let other = world.running().next().unwrap().clone();
+                other.forget(2).await.unwrap();
+            }
+            let loss = world.newest().losses[0].bounded(0);
+            assert!((joined_ms - DAY_MS..joined_ms).contains(&loss.from_ms), "{nodes}: {loss}");
+        });
+    }
+}
+
+#[test]
+fn undated_loss_reaches_back_to_the_earliest_possible_join() {
+    simulate(1, |mut world| async move {
+        start_unreplicated(&mut world, 2).await;
+        for node in [1, 2] {
+            let mut table = world.newest();
+            let joined_ms = table.node(node).unwrap().since_ms;
+            table.forget_node(node, Some(i64::MIN), joined_ms + 30 * DAY_MS);
+            // Release 0.3.0 does not record this time.
+            table.losses[0].accepted_after_ms = None;
+            let loss = Table::decode(&table.encode()).unwrap().losses[0].bounded(0);
+            assert!((joined_ms - DAY_MS..joined_ms).contains(&loss.from_ms), "{node}: {loss}");
+        }
     });
 }
 
