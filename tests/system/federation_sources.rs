@@ -201,6 +201,29 @@ fn lists_report_incomplete_clusters() {
 }
 
 #[test]
+fn failed_check_of_remote_read_stores_does_not_fail_the_read() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let url = fake_cluster(|head| match head {
+        _ if head.contains("/status/config") => {
+            (200, "", json!({"data": {"yaml": "remote_read:\n- url: store\n"}}).to_string())
+        }
+        _ if head.contains("/api/v1/read") => {
+            (200, "content-type: application/x-streamed-protobuf\r\n", String::new())
+        }
+        _ if head.contains("/api/v1/query") => (422, "", "too many samples".to_owned()),
+        _ => (404, "", String::new()),
+    });
+    let eu = global(dir.path(), &format!("kind: prometheus, url: '{url}'"));
+    let response = http::get(&eu.url("/api/v1/query"), &[("query", "up[1m]")]);
+    assert!(response.status == 200 && is_complete(&response), "{}", response.body);
+    assert!(
+        response.json()["warnings"].to_string().contains("failed to check"),
+        "{}",
+        response.body
+    );
+}
+
+#[test]
 fn grafana_headers_reach_remote_clusters() {
     let dir = tempfile::tempdir().expect("create a directory");
     let url =

@@ -15,7 +15,9 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use varve_model::promql::selector;
 use varve_model::rollup::RollupNeeds;
-use varve_model::{Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, Omissions, TimeRange};
+use varve_model::{
+    Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, Omission, Omissions, TimeRange,
+};
 use varve_promql::engine::Query;
 use varve_promql::source::{MemoryBudget, ReadStats, unlimited_budget};
 
@@ -129,6 +131,7 @@ impl ClusterClient for PrometheusClient {
 
     /// Prometheus drops the warnings of its own `remote_read` stores from a remote read response. A query
     /// with two steps selects the same series from these stores, and returns their warnings.
+    /// A failure of that query is no evidence of missing samples, so it only causes a warning.
     async fn unreported_omissions(
         &self,
         origin: &Origin,
@@ -143,10 +146,20 @@ impl ClusterClient for PrometheusClient {
         let first = range.start.saturating_add(1).min(range.end);
         let query = Query::range(text, first, range.end, range.end.saturating_sub(first));
         let (query, budget) = (&Query { lookback_ms: Some(1), ..query }, &unlimited_budget());
-        let output = self.http.query(QueryCall { origin, query, timeout, budget }).await?;
-        let mut warnings = output.annotations;
-        warnings.retain(|text| !is_promql_annotation(text));
-        Ok(missing_data(warnings))
+        // The query must end before the timeout of the whole read.
+        let timeout = timeout - timeout / 10;
+        let call = self.http.query(QueryCall { origin, query, timeout, budget });
+        let cause = match tokio::time::timeout(timeout, call).await {
+            Ok(Ok(RemoteOutput { annotations: mut warnings, .. })) => {
+                warnings.retain(|text| !is_promql_annotation(text));
+                return Ok(missing_data(warnings));
+            }
+            Ok(Err(Failure::Refused(error))) => error.message,
+            Ok(Err(Failure::Unavailable(cause) | Failure::Unsupported(cause))) => cause,
+            Err(_) => format!("no response within {timeout:?}"),
+        };
+        let text = format!("failed to check whether its remote_read stores are available: {cause}");
+        Ok(Omissions::from_iter([(Omission::CatalogChanges, text)]))
     }
 
     async fn series(
