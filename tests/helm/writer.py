@@ -86,13 +86,14 @@ class Writer:
         return self._post(f"{self._read_url}/api/v1/query", tenant, form, {}).json()
 
     def _post(self, url, tenant, body, headers):
-        """Sends a POST request. Like Prometheus, retries network errors and 5xx responses."""
+        """Sends a POST request. Like Prometheus, retries network errors and unavailable data."""
         options = {"headers": headers | {"X-Scope-OrgID": tenant}, "verify": str(CA_CERT)}
         started = time.monotonic()
         while time.monotonic() - started < 120:
             try:
                 response = self._session.post(url, body, timeout=5, **options)
-                if response.status_code < 500:
+                is_unreadable = '"unreadable":true' in response.headers.get("X-Varve-Coverage", "")
+                if response.status_code < 500 and not is_unreadable:
                     break
                 _log(url, tenant, response.text)
             except requests.RequestException as error:

@@ -12,8 +12,10 @@ use varve_tests::process::{free_port, wait_for};
 use varve_tests::remote_read;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::{NO_RETENTION_DELAY, NO_ROLLUPS, NO_WEEKS, Varve};
+use varve_wire::thanos::info::InfoRequest;
+use varve_wire::thanos::info::info_client::InfoClient;
 use varve_wire::thanos::store_client::StoreClient;
-use varve_wire::thanos::{LabelMatcher, SeriesRequest};
+use varve_wire::thanos::{LabelMatcher, SeriesRequest, series_response};
 
 use crate::BINARY;
 use crate::tenants::TIMEOUT;
@@ -24,6 +26,8 @@ const DAY: i64 = 86_400_000;
 const DAYS: i64 = 3;
 /// The interval between samples, in milliseconds.
 const STEP: i64 = 600_000;
+/// The period of the block that the tests damage.
+const DAMAGED_PERIOD: &str = "from 2023-11-15T04:10:00Z to 2023-11-15T06:00:00Z";
 /// The parameter that allows a result without the samples of a quarantined block.
 const PARTIAL: (&str, &str) = ("partial_response", "true");
 
@@ -135,7 +139,11 @@ fn corrupt_block_is_quarantined_and_does_not_stop_compaction() {
         get(&varve.url("/api/v1/query"), &params)
     };
     let count = |response: &Response| response.json()["data"]["result"][0]["value"][1].clone();
-    assert_eq!(query_day(&varve, 1).status, 500);
+    let strict = get(
+        &varve.url("/api/v1/query"),
+        &[("query", "load[1d]"), ("time", "2023-11-16T00:00:00Z")],
+    );
+    assert!(strict.status == 500 && strict.body.contains(DAMAGED_PERIOD), "{}", strict.body);
 
     let reports = varve.compact(&[]);
     assert_eq!(reports[0]["quarantined"][0]["ulid"], id.as_str(), "{reports:?}");
@@ -144,8 +152,7 @@ fn corrupt_block_is_quarantined_and_does_not_stop_compaction() {
         let response = query_day(varve, 1);
         assert_eq!(count(&response), "132", "{}", response.body);
         let warning = response.json()["warnings"][0].as_str().unwrap_or_default().to_owned();
-        let fragments =
-            ["from 2023-11-15T04:10:00Z to 2023-11-15T06:00:00Z", &id, "samples.parquet"];
+        let fragments = [DAMAGED_PERIOD, &id, "samples.parquet"];
         assert!(fragments.iter().all(|part| warning.contains(part)), "{warning}");
         assert!(response.headers["x-varve-coverage"].contains("\"complete\":false"));
         for day in [0, 2] {
@@ -173,9 +180,59 @@ fn corrupt_block_is_quarantined_and_does_not_stop_compaction() {
     // expire.
     varve.kill();
     let limits = "limits: {inline: {defaults: {raw_retention: 30d, rollups_5m_min_samples: 0}}}\n";
-    let varve = varve.config(&format!("{NO_RETENTION_DELAY}{limits}")).started();
+    let address = format!("127.0.0.1:{}", free_port());
+    let store_api =
+        format!("federation: {{label: site, label_value: a, store_api: {{listen: '{address}'}}}}");
+    let varve = varve.config(&format!("{NO_RETENTION_DELAY}{limits}{store_api}")).started();
     assert_ne!(varve.compact(&[])[0]["expired"], Value::Array(Vec::new()));
     check(&varve);
+
+    // The first day has only rollups, which remote read and the StoreAPI cannot return.
+    let day = (T0 + STEP, T0 + DAY);
+    for kind in [remote_read::SAMPLES, remote_read::STREAMED] {
+        let read = |path: &str| {
+            let request = remote_read::request(&[kind], vec![remote_read::matcher("id", "a")], day);
+            remote_read::post(&varve.url(path), request, None)
+        };
+        let (strict, partial) = (read("/api/v1/read"), read("/api/v1/read?partial_response=true"));
+        let error = String::from_utf8_lossy(&strict.body);
+        assert!(strict.status == 422 && error.contains("has only rollups"), "{error}");
+        assert_eq!((partial.status, &partial.coverage["downsampled"]), (200, &true.into()));
+    }
+    let error = store_api_warnings(&address, day, false).expect_err("the request is strict");
+    let warnings = store_api_warnings(&address, day, true).expect("a partial result is allowed");
+    assert!(error.contains("has only rollups") && warnings.contains("has only rollups"), "{error}");
+}
+
+#[test]
+fn lookups_and_partial_reads_skip_a_missing_block_before_its_quarantine() {
+    let dir = tempfile::tempdir().expect("create a directory");
+    let mut varve = start_with_blocks(dir.path(), "");
+    let id = blocks(&varve)[14]["ulid"].as_str().expect("the block has an ID").to_owned();
+    varve.kill();
+    for path in [format!("bucket/anonymous/blocks/{id}"), "cache".to_owned()] {
+        fs::remove_dir_all(varve.data_dir().join(path)).expect("delete a directory");
+    }
+    varve.start();
+    // Lookups read only one of the blocks with equal series, so their range has no other block.
+    let all = [
+        ("match[]", "load"),
+        ("start", "2023-11-15T05:00:00Z"),
+        ("end", "2023-11-15T05:30:00Z"),
+        ("query", "count_over_time(load[3d])"),
+        ("time", "2023-11-17T00:00:00Z"),
+        PARTIAL,
+    ];
+    for (path, params) in
+        [("labels", &all[..3]), ("label/id/values", &all[..3]), ("series", &all), ("query", &all)]
+    {
+        let response = get(&varve.url(&format!("/api/v1/{path}")), params);
+        let (json, context) = (response.json(), format!("{path}: {:.400}", response.body));
+        let warning = json["warnings"][0].as_str().unwrap_or_default();
+        assert!(warning.contains(DAMAGED_PERIOD) && warning.contains(&id), "{context}");
+        assert!(path != "query" || json["data"]["result"][0]["value"][1] == "420", "{context}");
+        assert_eq!(response.coverage()["complete"], false, "{context}");
+    }
 }
 
 /// The rollups of an expiring day are built without the samples of its quarantined block.
@@ -286,11 +343,13 @@ fn reads_of_a_quarantined_block_fail_until_the_loss_is_acknowledged() {
         }
         let all =
             all.into_iter().map(|(status, body)| if status == 200 { String::new() } else { body });
-        Vec::from_iter(all.chain([store_api_error(&address, (first, last), is_partial)]))
+        Vec::from_iter(all.chain([
+            store_api_warnings(&address, (first, last), is_partial).err().unwrap_or_default(),
+        ]))
     };
     let command = "`varve cluster acknowledge-loss --tenant=anonymous`";
     for error in errors(&varve, 1, false) {
-        let parts = ["from 2023-11-15T04:10:00Z to 2023-11-15T06:00:00Z", command];
+        let parts = [DAMAGED_PERIOD, command];
         assert!(parts.iter().all(|part| error.contains(part)), "{error}");
     }
     for (day, is_partial) in [(0, false), (1, true), (2, false)] {
@@ -322,15 +381,24 @@ fn reads_of_a_quarantined_block_fail_until_the_loss_is_acknowledged() {
             &[("query", "load[3d]"), ("time", &time), ("partial_response", choice)],
         )
     };
-    let response = wait_for("the block is quarantined", TIMEOUT, || {
-        Some(query("")).filter(|r| r.status == 200)
+    wait_for("the block is quarantined", TIMEOUT, || {
+        let response = query("");
+        assert!(
+            response.status == 200 && response.coverage()["complete"] == false,
+            "{}",
+            response.body
+        );
+        (response.coverage()["quarantined_blocks"] == 1).then_some(())
     });
-    assert_eq!(response.coverage()["quarantined_blocks"], 1, "{}", response.body);
     assert_eq!(query("false").status, 422);
 }
 
-/// Requests `load` through the StoreAPI. Returns the error, or an empty string.
-fn store_api_error(address: &str, (min_time, max_time): (i64, i64), is_partial: bool) -> String {
+/// Requests `load` through the StoreAPI. Returns the warnings or the error.
+fn store_api_warnings(
+    address: &str,
+    (min_time, max_time): (i64, i64),
+    is_partial: bool,
+) -> Result<String, String> {
     let (name, value) = ("__name__".to_owned(), "load".to_owned());
     let request = SeriesRequest {
         min_time,
@@ -340,11 +408,22 @@ fn store_api_error(address: &str, (min_time, max_time): (i64, i64), is_partial: 
         ..SeriesRequest::default()
     };
     let call = async {
-        let mut client = StoreClient::connect(format!("http://{address}")).await.expect("connect");
-        client.series(request).await.err().map(|status| status.message().to_owned())
+        let url = format!("http://{address}");
+        let mut client = InfoClient::connect(url.clone()).await.expect("connect");
+        let store = client.info(InfoRequest {}).await.expect("get the info").into_inner().store;
+        assert!(store.is_some_and(|store| store.min_time <= min_time), "Thanos skips the store");
+        let mut client = StoreClient::connect(url).await.expect("connect");
+        let response = client.series(request).await.map_err(|e| e.message().to_owned())?;
+        let (mut frames, mut warnings) = (response.into_inner(), String::new());
+        while let Some(frame) = frames.message().await.expect("read a frame") {
+            if let Some(series_response::Result::Warning(text)) = frame.result {
+                warnings += &text;
+            }
+        }
+        Ok(warnings)
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("build a runtime").block_on(call).unwrap_or_default()
+    runtime.expect("build a runtime").block_on(call)
 }
 
 #[test]

@@ -217,6 +217,56 @@ fn node_with_lost_data_dir_is_replaced() {
     assert_eq!(status(varve).expect("get the cluster status").node, 3);
 }
 
+/// Returns the tenants whose partial results lack their series. Asserts that exactly these results
+/// have a warning, and that they are errors unless a partial result is allowed. `global`
+/// federates the cluster of `varve`.
+fn tenants_with_unavailable_partitions(varve: &Varve, global: &Varve) -> Vec<String> {
+    let time = (T0 / 1000).to_string();
+    let lacks_series = |tenant: &str, url: &str, is_partial: bool| {
+        let choice = is_partial.to_string();
+        let params = [
+            ("query", "nodes"),
+            ("match[]", "nodes"),
+            ("time", &time),
+            ("partial_response", &choice),
+        ];
+        let response = Client::new(tenant, TIMEOUT).get(url, &params);
+        let is_missing = !response.body.contains("\"99\"");
+        let status = if is_missing && !is_partial { 503 } else { 200 };
+        assert_eq!(response.status, status, "{url}: {}", response.body);
+        let is_named = response.body.contains("is unavailable (no response from");
+        assert_eq!(is_named, is_missing, "{url}: {}", response.body);
+        // The federated cluster still returns its other partitions.
+        assert!(!response.body.contains("is missing from this result"), "{}", response.body);
+        is_missing
+    };
+    let requests = [
+        (varve.url("/api/v1/query"), false),
+        (varve.url("/api/v1/query"), true),
+        (varve.url("/api/v1/series"), true),
+        (varve.url("/api/v1/label/id/values"), true),
+        (global.url("/api/v1/query"), false),
+        (global.url("/api/v1/query"), true),
+    ];
+    // Each request waits for the partition, so all requests run at the same time.
+    std::thread::scope(|scope| {
+        let start = |tenant: String| {
+            let threads = requests.each_ref().map(|(url, is_partial)| {
+                let tenant = tenant.clone();
+                scope.spawn(move || lacks_series(&tenant, url, *is_partial))
+            });
+            (tenant, threads)
+        };
+        let mut unavailable = Vec::new();
+        for (tenant, threads) in tenants().map(start).collect::<Vec<_>>() {
+            let missing = threads.map(|thread| thread.join().expect("the response is valid"));
+            assert_eq!(missing, [missing[0]; 6], "{tenant}");
+            unavailable.extend(missing[0].then_some(tenant));
+        }
+        unavailable
+    })
+}
+
 #[test]
 fn queries_warn_about_samples_lost_with_a_disk() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
@@ -224,12 +274,17 @@ fn queries_warn_about_samples_lost_with_a_disk() {
     let mut cluster = Cluster::new(dir.path(), config).with("a", "all").with("b", "all").started();
     write(&cluster.all[0], 0);
     cluster.all.iter().for_each(|varve| assert_sample_count(varve, 1));
+    let remote = json!({"label_value": "us", "url": cluster.all[0].url("")});
+    let config =
+        json!({"federation": {"label": "region", "label_value": "eu", "clusters": [remote]}});
+    let global = Varve::new(BINARY, "global", dir.path()).config(&config.to_string()).started();
     // Nodes report their state every second.
     std::thread::sleep(Duration::from_secs(3));
     let number = status(&cluster.all[1]).expect("get the cluster status").node;
     cluster.all[1].kill();
     std::fs::remove_dir_all(cluster.all[1].data_dir()).expect("delete the data directory");
     let varve = &cluster.all[0];
+    let unavailable = tenants_with_unavailable_partitions(varve, &global);
     varve.cluster(&["forget", &number.to_string(), "--yes"]).expect("forget the node");
     let affected: Vec<String> = tenants()
         .filter(|tenant| wait_for("the query succeeds", TIMEOUT, || count(varve, tenant)) == 0)
@@ -239,7 +294,13 @@ fn queries_warn_about_samples_lost_with_a_disk() {
         "each of the two nodes must have stored some tenants"
     );
 
+    assert_eq!(unavailable, affected);
+
     let client = Client::new(&affected[0], TIMEOUT);
+    let params = [("match[]", "nodes"), ("partial_response", "true")];
+    let strict = client.get(&varve.url("/federate"), &params[..1]);
+    assert!(strict.status == 422 && strict.body.contains("acknowledge-loss"), "{}", strict.body);
+    assert_eq!(client.get(&varve.url("/federate"), &params).coverage()["lost"][0]["node"], number);
     let query_at = |time: i64| {
         let timestamp = (T0 / 1000 + time).to_string();
         let params = [("query", "nodes"), ("time", &timestamp), ("partial_response", "true")];

@@ -9,7 +9,9 @@ use varve_tests::process::wait_for;
 use varve_tests::varve::{Varve, status};
 
 use crate::cluster::Cluster;
-use crate::tenants::{T0, TIMEOUT, assert_sample_count, count, tenants, write};
+use crate::tenants::{
+    T0, TIMEOUT, assert_sample_count, count, has_read_all_sources, tenants, write,
+};
 
 /// Creates a cluster of nodes that run all roles and have explicit names.
 fn named_nodes(dir: &std::path::Path, config: &str, names: &[&str]) -> Cluster {
@@ -48,7 +50,7 @@ fn tenant_warning_at(varve: &Varve, tenant: &str, seconds: i64) -> String {
     let params = [("query", "nodes"), ("time", &*time), ("partial_response", "true")];
     let response = wait_for("the query succeeds", TIMEOUT, || {
         let client = Client::new(tenant, TIMEOUT);
-        Some(client.get(&varve.url("/api/v1/query"), &params)).filter(|r| r.status == 200)
+        Some(client.get(&varve.url("/api/v1/query"), &params)).filter(has_read_all_sources)
     });
     response.json()["warnings"][0].as_str().unwrap_or_default().to_owned()
 }

@@ -38,7 +38,12 @@ pub(crate) fn write(varve: &Varve, second: i64) {
     }
 }
 
-/// Returns the number of samples of a tenant, or `None` if the query fails with 503.
+/// Returns whether a request that allows a partial result has read all partitions and blocks.
+pub(crate) fn has_read_all_sources(response: &Response) -> bool {
+    response.status == 200 && response.coverage()["unreadable"] != true
+}
+
+/// Returns the number of samples of a tenant, or `None` if a source is unavailable.
 pub(crate) fn count(varve: &Varve, tenant: &str) -> Option<usize> {
     let time = (T0 / 1000 + 600).to_string();
     let params = [
@@ -49,7 +54,8 @@ pub(crate) fn count(varve: &Varve, tenant: &str) -> Option<usize> {
     let response = Client::new(tenant, TIMEOUT).get(&varve.url("/api/v1/query"), &params);
     assert!([200, 503].contains(&response.status), "{} {}", response.status, response.body);
     let value = &response.json()["data"]["result"][0]["value"][1];
-    (response.status == 200).then(|| value.as_str().and_then(|n| n.parse().ok()).unwrap_or(0))
+    has_read_all_sources(&response)
+        .then(|| value.as_str().and_then(|n| n.parse().ok()).unwrap_or(0))
 }
 
 /// Waits until queries succeed, and asserts that every series has `expected` samples.

@@ -137,10 +137,6 @@ impl Querier for RestrictedQuerier {
         self.querier.read(tenant, SamplesQuery { selectors, ..query }).await
     }
 
-    async fn raw_horizon(&self, tenant: TenantId) -> Result<i64, Error> {
-        self.querier.raw_horizon(tenant).await
-    }
-
     async fn exemplars(
         &self,
         tenant: TenantId,

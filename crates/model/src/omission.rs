@@ -41,6 +41,8 @@ pub enum Omission {
     UnreachableCluster(String),
     /// Samples that a reachable cluster has not returned.
     IncompleteCluster,
+    /// The samples of a partition, block or catalog that the local cluster has failed to read.
+    UnreadableSource,
     /// The samples of a quarantined block.
     QuarantinedBlock,
     /// Samples that may have been lost.
@@ -61,6 +63,7 @@ impl Omission {
         match self {
             Self::UnreachableCluster(_)
             | Self::IncompleteCluster
+            | Self::UnreadableSource
             | Self::QuarantinedBlock
             | Self::Lost(_)
             | Self::RolledBackCatalog

@@ -10,6 +10,11 @@ use crate::Session;
 /// Maximum number of attempts of one read.
 const MAX_ATTEMPTS: usize = 3;
 
+/// Returns whether garbage collection can cause `error`.
+pub(crate) fn may_be_collected(error: &Error) -> bool {
+    matches!(error.kind, ErrorKind::NotFound | ErrorKind::Conflict)
+}
+
 /// The attempts of one read.
 #[derive(Default)]
 pub(crate) struct BlockRetry {
@@ -30,8 +35,7 @@ impl BlockRetry {
         error: Error,
     ) -> Result<Arc<Snapshot>, Error> {
         self.failures += 1;
-        let is_gone = matches!(error.kind, ErrorKind::NotFound | ErrorKind::Conflict);
-        if !is_gone || self.failures == MAX_ATTEMPTS {
+        if !may_be_collected(&error) || self.failures == MAX_ATTEMPTS {
             return Err(error);
         }
         session.repin(version + 1).await.map_err(|cause| {

@@ -2,6 +2,7 @@
 //! charged to the query, its tenant and all queries, or to none of them.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use prometheus::IntGauge;
 use varve_model::TenantId;
@@ -38,7 +39,8 @@ impl Budgets {
             false => self.pool.tenant(tenant.as_str()),
         };
         let lease = share.child("query", PER_QUERY_SETTING, self.per_query).lease();
-        Arc::new(QueryBudget { lease, share, all: self.pool.clone(), gauge: self.gauge.clone() })
+        let (all, gauge) = (self.pool.clone(), self.gauge.clone());
+        Arc::new(QueryBudget { lease, share, all, gauge, was_exhausted: AtomicBool::default() })
     }
 
     /// Returns the number of bytes that all queries currently hold.
@@ -54,6 +56,7 @@ pub struct QueryBudget {
     share: MemoryPool,
     all: MemoryPool,
     gauge: IntGauge,
+    was_exhausted: AtomicBool,
 }
 
 impl QueryBudget {
@@ -61,11 +64,18 @@ impl QueryBudget {
     pub fn used(&self) -> usize {
         self.lease.bytes() as usize
     }
+
+    /// Returns whether a reservation has failed because the tenant or the process lacked memory.
+    pub(crate) fn was_exhausted(&self) -> bool {
+        self.was_exhausted.load(Ordering::Relaxed)
+    }
 }
 
 impl MemoryBudget for QueryBudget {
     fn reserve(&self, bytes: usize) -> Result<(), OverBudget> {
-        self.lease.reserve(bytes)?;
+        self.lease.reserve(bytes).inspect_err(|error| {
+            self.was_exhausted.fetch_or(error.cause.scope != "query", Ordering::Relaxed);
+        })?;
         self.gauge.add(i64::try_from(bytes).unwrap_or(0));
         Ok(())
     }
@@ -135,6 +145,7 @@ mod tests {
         assert_eq!(scope(first.reserve(400)), Ok(()));
         assert_eq!(scope(second.reserve(301)), Err("tenant"));
         assert_eq!(scope(second.reserve(300)), Ok(()));
+        assert_eq!((first.was_exhausted(), second.was_exhausted()), (false, true));
         let (rule, other) = (query("a", true), query("b", false));
         assert_eq!((scope(rule.reserve(40)), scope(other.reserve(40))), (Ok(()), Ok(())));
         first.release(400);

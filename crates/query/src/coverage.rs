@@ -1,9 +1,9 @@
 //! Coverage: how complete a query result is, which sources it was read from, and which catalog
 //! version was used.
 //!
-//! Reads are strict: if a source fails, the request fails. The [`Omissions`] list the exceptions, such
-//! as quarantined blocks and samples that were lost with a node's disk. The querier fails a request
-//! with such omissions, unless it allows a partial result.
+//! If a source fails, the read fails, unless its session [tolerates](crate::Tolerance) the failure.
+//! The [`Omissions`] list such failures, quarantined blocks and samples that were lost with a node's
+//! disk. The querier fails a request with omissions, unless it allows a partial result.
 //!
 //! Responses that list series or labels are streamed while they are read. Their coverage describes
 //! the sources at the start of the read, and the stream is aborted if a source fails.
@@ -125,6 +125,7 @@ impl Coverage {
             match kind {
                 Omission::UnreachableCluster(name) => header.missing_clusters.push(name),
                 Omission::IncompleteCluster => header.incomplete_clusters = true,
+                Omission::UnreadableSource => header.unreadable = true,
                 Omission::QuarantinedBlock => header.quarantined_blocks += 1,
                 Omission::Lost(period) => header.lost.push(period),
                 Omission::RolledBackCatalog => header.rolled_back = true,
@@ -155,6 +156,8 @@ struct Header<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     shards: Option<NonZeroU64>,
     repins: u64,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    unreadable: bool,
     quarantined_blocks: usize,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     lost: Vec<&'a LostPeriod>,
@@ -216,6 +219,7 @@ mod tests {
                 let kinds = [
                     Omission::UnreachableCluster(format!("{name}{node}")),
                     Omission::IncompleteCluster,
+                    Omission::UnreadableSource,
                     Omission::QuarantinedBlock,
                     Omission::Lost(LostPeriod { node, name: name.clone(), from_ms, to_ms }),
                     Omission::RolledBackCatalog,

@@ -49,7 +49,7 @@ impl Session {
     /// `matchers`. Returns all responses.
     ///
     /// # Errors
-    /// Fails if any source fails. There are no partial results.
+    /// Fails if any source fails, unless the session tolerates that failure.
     pub(crate) async fn gather<T: Send + 'static>(
         self: &Arc<Self>,
         range: TimeRange,
@@ -67,7 +67,7 @@ impl Session {
     /// Like [`Self::gather`], but for samples, and with rollups where `allowed` permits.
     ///
     /// # Errors
-    /// Fails if any source fails.
+    /// Fails like [`Self::gather`].
     pub(crate) async fn gather_with_rollups<T: Send + 'static>(
         self: &Arc<Self>,
         range: TimeRange,
@@ -85,6 +85,24 @@ impl Session {
         allowed: &Rollups,
         call: SourceCall<T>,
     ) -> Result<FanOutResult<T>, Error> {
+        match self.query_heads_and_blocks(range, request, allowed, &call).await {
+            Ok(result) => return Ok(result),
+            // The failures of single sources are already handled, so the catalog has failed.
+            Err(error) => self.omit("all shipped samples", error)?,
+        }
+        // Boxed, because this rare step would otherwise enlarge the future of every query.
+        let heads = Box::pin(self.query_heads(0, range, &call)).await?;
+        let parts: Vec<T> = heads.into_iter().map(|p| p.value).collect();
+        Ok(FanOutResult { heads: parts.len(), parts, blocks: BlockPlan::empty(range) })
+    }
+
+    async fn query_heads_and_blocks<T: Send + 'static>(
+        self: &Arc<Self>,
+        range: TimeRange,
+        request: (Purpose<'_>, &[Matcher]),
+        allowed: &Rollups,
+        call: &SourceCall<T>,
+    ) -> Result<FanOutResult<T>, Error> {
         let (purpose, matchers) = request;
         let started = Instant::now();
         // pin the version before querying any head.
@@ -99,8 +117,8 @@ impl Session {
             Purpose::Usage => snapshot.version(),
             _ => self.reader.catalog.settled_version(&snapshot),
         };
-        let heads = self.query_heads(skipped_version, range, &call);
-        let blocks = async { self.query_planned(planned?, &call).await }.map(Ok);
+        let heads = self.query_heads(skipped_version, range, call);
+        let blocks = async { self.query_planned(planned?, call).await }.map(Ok);
         // Poll the block reads first, so that their requests are sent before an in-process head
         // read occupies this thread.
         let (mut blocks, heads) = futures::try_join!(blocks, heads)?;
@@ -109,7 +127,7 @@ impl Session {
         let released_at = released_at.max(self.released_by_expired_groups().await?);
         if let SeamAction::Repin(version) = seam::check(snapshot.version(), released_at) {
             snapshot = self.repin_after_release(version, range).await?;
-            blocks = self.query_blocks(&snapshot, range, request, allowed, &call).await;
+            blocks = self.query_blocks(&snapshot, range, request, allowed, call).await;
         }
         let mut retry = BlockRetry::default();
         let FanOutResult { parts: of_blocks, blocks, .. } = loop {
@@ -117,7 +135,7 @@ impl Session {
                 Ok(result) => break result,
                 Err(error) => snapshot = retry.repin(self, snapshot.version(), error).await?,
             }
-            blocks = self.query_blocks(&snapshot, range, request, allowed, &call).await;
+            blocks = self.query_blocks(&snapshot, range, request, allowed, call).await;
         };
         debug_assert!(
             heads.iter().all(|head| head.released_at <= snapshot.version())

@@ -17,6 +17,8 @@ use crate::peer::Target;
 
 /// Maximum number of attempts when an ingester fails during the read.
 const MAX_ATTEMPTS: usize = 5;
+/// The data that a result lacks without an ingester.
+pub(crate) const RECENT_SAMPLES: &str = "recent samples";
 
 impl Session {
     /// Queries the leaders of the tenant's replica groups.
@@ -35,27 +37,28 @@ impl Session {
             self.check_epoch()?;
             // The leaders may have been found with a newer topology than the session started with.
             self.note_losses(Purpose::Samples.needed(range));
+            let has_replicas = leaders.iter().any(|(_, replicas)| !replicas.is_empty());
+            // An ingester that finds corrupt files hands the partition over to another replica.
+            let may_retry = |e: &Error| {
+                (e.kind.is_retryable() || e.kind == ErrorKind::Corrupt)
+                    && has_replicas
+                    && attempt < MAX_ATTEMPTS
+            };
             let calls = leaders.iter().map(|(address, replicas)| async move {
                 let ingester = Target { address, blocks: Vec::new() };
                 let scope =
                     v1::Scope { catalog_version, replicas: replicas.clone(), ..self.scope(range) };
                 // Monitor the ingester's liveness if another replica could take over.
-                self.call_with_liveness(&ingester, scope, call, !replicas.is_empty()).await
-            });
-            let responses = future::try_join_all(calls).await;
-            let may_help = leaders.iter().any(|(_, replicas)| !replicas.is_empty());
-            match responses {
-                // An ingester that finds corrupt files hands the partition over to another replica.
-                Err(e)
-                    if (e.kind.is_retryable() || e.kind == ErrorKind::Corrupt)
-                        && may_help
-                        && attempt < MAX_ATTEMPTS =>
-                {
-                    attempt += 1;
-                    self.forget_leaders().await;
+                match self.call_with_liveness(&ingester, scope, call, !replicas.is_empty()).await {
+                    Err(e) if !may_retry(&e) => self.omit(RECENT_SAMPLES, e).map(|()| None),
+                    response => response.map(Some),
                 }
-                responses => return responses,
+            });
+            match future::try_join_all(calls).await {
+                Err(e) if may_retry(&e) => self.forget_leaders().await,
+                responses => return Ok(responses?.into_iter().flatten().collect()),
             }
+            attempt += 1;
         }
     }
 

@@ -78,7 +78,15 @@ impl Session {
         // quarantined blocks of the later selectors.
         for selector in selectors.iter().skip(1).filter(|_| !self.is_heads_only) {
             let request = (Purpose::Labels(None), &selector[..]);
-            self.plan_blocks(&*self.pin().await?, range, request, &Rollups::default()).await?;
+            let plan = async {
+                self.plan_blocks(&*self.pin().await?, range, request, &Rollups::default()).await
+            };
+            // The read itself records a failure that the session tolerates.
+            if let Err(error) = plan.await
+                && !self.tolerates(&error)
+            {
+                return Err(error);
+            }
         }
         let reads = selectors_or_all(selectors).into_iter().map(|one| (one, range)).collect();
         self.distinct_series(reads, limit, to).await

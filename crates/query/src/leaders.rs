@@ -23,6 +23,7 @@ use varve_model::{Error, ErrorKind};
 use varve_wire::v1;
 
 use crate::Session;
+use crate::heads::RECENT_SAMPLES;
 
 /// How long a read waits for groups that are electing a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -92,45 +93,52 @@ impl LeaderPoll {
         }
     }
 
-    /// Returns the reason why the read cannot proceed yet, or `None` if the leaders of all required
-    /// groups are known. `first` is the topology that the session had before it read the catalog.
-    /// Groups that had fully shipped in `first` are not required, because their samples are in
-    /// blocks.
-    fn missing(&self, topology: &Topology, first: &Topology) -> Option<String> {
-        let is_led = |group: &u64| self.leaders.contains_key(group);
-        if self.version > topology.version() {
-            return Some(format!(
-                "this process does not have cluster table version {} yet",
-                self.version
-            ));
-        }
+    /// Returns the reasons why the read cannot proceed yet, which are none if the leaders of all
+    /// required groups are known. `first` is the topology that the session had before it read the
+    /// catalog. Groups that had fully shipped in `first` are not required, because their samples are
+    /// in blocks.
+    fn obstacles<'a>(
+        &'a self,
+        topology: &'a Topology,
+        first: &'a Topology,
+    ) -> impl Iterator<Item = String> {
+        let outdated = (self.version > topology.version()).then(|| {
+            format!("this process does not have cluster table version {} yet", self.version)
+        });
         let has_shipped = |replica| first.group_of(replica).is_some_and(|group| group.has_shipped);
-        for group in self.groups(topology) {
-            let number = group.number();
-            if has_shipped(number) {
-                continue;
-            }
-            let unreachable = group.members.iter().filter(|m| !self.responded.contains(&m.address));
-            let name = |member: &GroupMember| match member.is_removed() {
-                true => "a removed replica".to_owned(),
-                false => member.address.to_string(),
-            };
-            let unreachable: Vec<String> = unreachable.map(name).collect();
-            // A majority of the group must respond. If none of the responding ingesters has a
-            // replica of the group, no leader is needed: the group's writes were either never
-            // acknowledged or have shipped.
-            let is_known = unreachable.len() * 2 < group.members.len();
-            if !is_known || self.with_follower.contains(&number) && !is_led(&number) {
-                let unreachable = unreachable.join(", ");
-                let cause = if unreachable.is_empty() {
-                    "no leader".to_owned()
-                } else {
-                    format!("no response from {unreachable}")
-                };
-                return Some(format!("partition {} is unavailable ({cause})", group.partition));
-            }
+        let required = self.groups(topology).filter(move |group| !has_shipped(group.number()));
+        let silent = self.responded.is_empty().then(|| "no ingester is reachable".to_owned());
+        outdated.into_iter().chain(required.filter_map(|group| self.obstacle(group))).chain(silent)
+    }
+
+    /// Returns the first of the [`obstacles`](Self::obstacles).
+    fn missing(&self, topology: &Topology, first: &Topology) -> Option<String> {
+        self.obstacles(topology, first).next()
+    }
+
+    /// Returns the reason why a group cannot be read yet.
+    fn obstacle(&self, group: &Group) -> Option<String> {
+        let number = group.number();
+        let unreachable = group.members.iter().filter(|m| !self.responded.contains(&m.address));
+        let name = |member: &GroupMember| match member.is_removed() {
+            true => "a removed replica".to_owned(),
+            false => member.address.to_string(),
+        };
+        let unreachable: Vec<String> = unreachable.map(name).collect();
+        // A majority of the group must respond. If none of the responding ingesters has a replica of
+        // the group, no leader is needed: the group's writes were either never acknowledged or have
+        // shipped.
+        let is_known = unreachable.len() * 2 < group.members.len();
+        if is_known && (!self.with_follower.contains(&number) || self.leaders.contains_key(&number))
+        {
+            return None;
         }
-        self.responded.is_empty().then(|| "no ingester is reachable".to_owned())
+        let cause = if unreachable.is_empty() {
+            "no leader".to_owned()
+        } else {
+            format!("no response from {}", unreachable.join(", "))
+        };
+        Some(format!("partition {} is unavailable ({cause})", group.partition))
     }
 
     fn into_leaders(self) -> Leaders {
@@ -147,8 +155,8 @@ impl Session {
     /// them fails.
     ///
     /// # Errors
-    /// Fails if a partition has no leader within the timeout. The error names the unreachable
-    /// ingesters.
+    /// Fails if a partition has no leader within the timeout, unless the session tolerates that. The
+    /// error names the unreachable ingesters.
     pub(crate) fn leaders(&self) -> BoxFuture<'_, Result<Arc<Leaders>, Error>> {
         Box::pin(async move {
             let mut known = self.leaders.lock().await;
@@ -183,12 +191,14 @@ impl Session {
                     () = pool.wait_until_unreachable(|| self.unshipped_groups()) => true,
                 };
             }
-            let Some(missing) = poll.missing(&topology, &self.topology) else {
+            if poll.missing(&topology, &self.topology).is_none() {
                 return Ok(poll.into_leaders());
-            };
+            }
             if is_unreachable || Instant::now() >= deadline {
-                let text = format!("failed to read recent samples: {missing}");
-                return Err(Error::new(ErrorKind::Unavailable, text));
+                for obstacle in poll.obstacles(&topology, &self.topology) {
+                    self.omit_recent_samples(obstacle)?;
+                }
+                return Ok(poll.into_leaders());
             }
             topology = pool.catch_up(&self.reader.topology, poll.version).await;
         }
@@ -204,12 +214,16 @@ impl Session {
 
     /// Returns whether the bucket has a newer version than `topology`.
     async fn is_outdated(&self, topology: &Topology) -> Result<bool, Error> {
-        self.reader.pool.is_outdated(topology).await.map_err(|error| {
-            let text = format!(
-                "failed to read recent samples: cannot check for a newer cluster table: {error}"
-            );
-            Error::new(ErrorKind::Unavailable, text)
+        self.reader.pool.is_outdated(topology).await.or_else(|error| {
+            let cause = format!("cannot check for a newer cluster table: {error}");
+            self.omit_recent_samples(cause).map(|()| false)
         })
+    }
+
+    /// Records that unshipped samples are unavailable, or fails if the session does not tolerate that.
+    fn omit_recent_samples(&self, cause: String) -> Result<(), Error> {
+        self.omit(RECENT_SAMPLES, Error::new(ErrorKind::Unavailable, cause))
+            .map_err(|e| Error::new(e.kind, format!("failed to read {RECENT_SAMPLES}: {e}")))
     }
 
     /// Polls the ingesters until the leaders of all required groups are known or a newer topology

@@ -46,6 +46,8 @@ mod shared_reads;
 mod source;
 mod stores;
 mod tails;
+mod tolerance;
+mod unreadable_blocks;
 mod usage;
 
 pub use varve_block::{BlockEntry, Estimate};
@@ -61,6 +63,7 @@ pub use metrics::Metrics;
 pub use session::{Reader, Session};
 pub use shards::{ShardService, ShardingConfig};
 pub use source::SessionSource;
+pub use tolerance::Tolerance;
 pub use usage::Usage;
 
 #[cfg(test)]

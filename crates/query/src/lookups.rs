@@ -34,14 +34,6 @@ impl Session {
         Ok((blocks, reserved))
     }
 
-    /// Returns the time up to which raw samples have expired, in milliseconds since the epoch.
-    ///
-    /// # Errors
-    /// Fails if the catalog cannot be read.
-    pub async fn raw_horizon(self: &Arc<Self>) -> Result<i64, Error> {
-        Ok(self.pin().await?.raw_horizon())
-    }
-
     /// Returns the exemplars of the series that match any of the selectors. They are grouped by
     /// series, sorted by time and deduplicated.
     pub async fn exemplars(

@@ -19,7 +19,7 @@ use varve_store_rpc::in_process::InProcessSource;
 use crate::budget::{Budgets, QueryBudget};
 use crate::leaders::Leaders;
 use crate::series_cache::SeriesCache;
-use crate::{Coverage, Meter, Metrics, QueryConfig, error};
+use crate::{Coverage, Meter, Metrics, QueryConfig, Tolerance, error};
 
 /// A function that returns how old a tenant's samples can be when they arrive, in milliseconds.
 type LateWindowFn = Arc<dyn Fn(&TenantId) -> i64 + Send + Sync>;
@@ -138,13 +138,18 @@ impl Reader {
 
     /// Starts a session for one request of a tenant.
     pub fn session(&self, tenant: TenantId) -> Arc<Session> {
-        self.new_session(tenant, false)
+        self.tolerant_session(tenant, Tolerance::Nothing)
+    }
+
+    /// Starts a session that continues after the failures that `tolerance` covers.
+    pub fn tolerant_session(&self, tenant: TenantId, tolerance: Tolerance) -> Arc<Session> {
+        self.new_session(tenant, false, tolerance)
     }
 
     /// Starts a session whose lists and usage cover only the series that the heads have in memory.
     /// They read no blocks and do not depend on the bucket.
     pub fn head_session(&self, tenant: TenantId) -> Arc<Session> {
-        self.new_session(tenant, true)
+        self.new_session(tenant, true, Tolerance::Nothing)
     }
 
     /// Returns the ingesters that have all acknowledged, unshipped samples of `tenant`, each with
@@ -157,7 +162,12 @@ impl Reader {
         Box::pin(async move { Ok(Arc::unwrap_or_clone(session.leaders().await?)) })
     }
 
-    fn new_session(&self, tenant: TenantId, is_heads_only: bool) -> Arc<Session> {
+    fn new_session(
+        &self,
+        tenant: TenantId,
+        is_heads_only: bool,
+        tolerance: Tolerance,
+    ) -> Arc<Session> {
         let budget = self.budgets.query(&tenant, self.is_for_rules);
         Arc::new(Session {
             topology: self.topology(),
@@ -166,6 +176,7 @@ impl Reader {
             budget,
             shard: None,
             is_heads_only,
+            tolerance,
             started: Instant::now(),
             pinned: tokio::sync::Mutex::default(),
             leaders: tokio::sync::Mutex::default(),
@@ -209,6 +220,7 @@ pub struct Session {
     pub(crate) shard: Option<HashRange>,
     /// Whether [`Session::gather`] skips the blocks.
     pub(crate) is_heads_only: bool,
+    pub(crate) tolerance: Tolerance,
     started: Instant,
     pinned: tokio::sync::Mutex<Option<Arc<Snapshot>>>,
     pub(crate) leaders: tokio::sync::Mutex<Option<Arc<Leaders>>>,
@@ -250,6 +262,7 @@ impl Session {
             budget: self.budget(),
             shard: Some(hash_range),
             is_heads_only: self.is_heads_only,
+            tolerance: self.tolerance,
             started: self.started,
             pinned: pinned.into(),
             leaders: leaders.into(),
@@ -299,7 +312,7 @@ impl Session {
         if is_old && self.reader.topology().epoch() != self.topology.epoch() {
             let text = "failed to read catalog: the bucket cannot be reached, and partitions have \
                         moved since the cached catalog version was read";
-            return Err(Error::new(ErrorKind::Unavailable, text));
+            return self.omit("recently shipped samples", Error::new(ErrorKind::Unavailable, text));
         }
         Ok(())
     }

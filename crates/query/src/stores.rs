@@ -24,7 +24,8 @@ use crate::block_request::{BlockRequest, Purpose};
 use crate::fan_out::{FanOutResult, SourceCall, SourceResponse};
 use crate::peer::Target;
 use crate::resolution_plan::ResolutionPlan;
-use crate::{Session, error};
+use crate::unreadable_blocks::FailedCall;
+use crate::{Session, Tolerance, error};
 
 /// Returns the rendezvous key for the series of one day whose hash range starts at `first_hash`.
 /// Blocks and shards use the same key, so that a shard tends to run where its blocks are cached.
@@ -83,6 +84,26 @@ impl BlockPlan {
             deletions,
             quarantined: Vec::new(),
         }
+    }
+
+    /// Returns a plan without blocks.
+    pub(crate) fn empty(range: TimeRange) -> Self {
+        let (blocks, times, skipped, resolutions, deletions, quarantined) = Default::default();
+        Self {
+            catalog_version: 0,
+            range,
+            blocks,
+            times,
+            skipped,
+            resolutions,
+            deletions,
+            quarantined,
+        }
+    }
+
+    /// Returns the block at index `at`.
+    pub(crate) fn block(&self, at: usize) -> &BlockEntry {
+        &self.blocks[at]
     }
 
     /// Marks the blocks that a request does not need, and prepares the entries for store-gateways.
@@ -235,21 +256,36 @@ impl Session {
         }
     }
 
-    /// Reads the blocks of a plan from the store-gateways. Retries on other gateways if one fails.
+    /// Reads the blocks of a plan from the store-gateways.
     pub(crate) async fn query_planned<T>(
         self: &Arc<Self>,
         plan: BlockPlan,
         call: &SourceCall<T>,
     ) -> Result<FanOutResult<SourceResponse<T>>, Error> {
+        let needed = plan.selected().filter(|at| plan.is_needed(*at)).collect();
+        let (mut parts, failed) = self.read_blocks(&plan, needed, call).await?;
+        if !failed.is_empty() {
+            // Boxed, because this rare step would otherwise enlarge the future of every query.
+            parts.extend(Box::pin(self.read_intact_blocks(&plan, failed, call)).await?);
+        }
+        Ok(FanOutResult { parts, heads: 0, blocks: plan })
+    }
+
+    /// Reads the blocks at the indexes `left`, and retries on other gateways if one is unavailable.
+    /// Also returns the calls whose failure the session tolerates.
+    pub(crate) async fn read_blocks<T>(
+        &self,
+        plan: &BlockPlan,
+        mut left: Vec<usize>,
+        call: &SourceCall<T>,
+    ) -> Result<(Vec<SourceResponse<T>>, Vec<FailedCall>), Error> {
         let gateways = self.topology.store_gateways();
         let names: Vec<String> = gateways.iter().map(Address::to_string).collect();
         let deprioritized = self.reader.deprioritized.lock().clone();
         let own = gateways.iter().position(|gateway| self.reader.pool.is_own(gateway));
         let preferred = own.filter(|_| self.shard.is_some()).map(|at| &names[at]);
 
-        let mut left: Vec<usize> = plan.selected().filter(|at| plan.is_needed(*at)).collect();
-        let mut parts = Vec::new();
-        let mut failed = None;
+        let (mut parts, mut failed) = (Vec::new(), Vec::new());
         for preference in 0..gateways.len() {
             if left.is_empty() {
                 break;
@@ -262,33 +298,37 @@ impl Session {
                 let at = names.iter().position(|n| n == choice).unwrap_or(0);
                 groups.entry(at).or_default().push(block);
             }
-            let (plan, has_others) = (&plan, preference + 1 < gateways.len());
+            let has_others = preference + 1 < gateways.len();
+            let may_abandon = has_others || self.tolerance == Tolerance::Unavailability;
             let calls = groups.into_iter().map(|(at, blocks)| async move {
                 let ids =
                     blocks.iter().map(|block| SourceId::of_block(plan.blocks[*block].id)).collect();
                 let gateway = Target { address: &gateways[at], blocks: ids };
                 let response = match self.scope_of(plan, &blocks) {
-                    Ok(scope) => self.call_with_liveness(&gateway, scope, call, has_others).await,
+                    Ok(scope) => self.call_with_liveness(&gateway, scope, call, may_abandon).await,
                     Err(e) => Err(e),
                 };
                 (at, blocks, response)
             });
             for (at, blocks, response) in future::join_all(calls).await {
+                let is_retryable = response.as_ref().is_err_and(|e| e.kind.is_retryable());
+                if is_retryable {
+                    self.reader.deprioritize(&gateways[at]);
+                }
                 match response {
                     Ok(part) => parts.push(part),
-                    Err(e) if e.kind.is_retryable() => {
-                        self.reader.deprioritize(&gateways[at]);
-                        left.extend(blocks);
-                        failed = Some(e);
+                    Err(_) if is_retryable && has_others => left.extend(blocks),
+                    Err(error) if self.tolerates(&error) => {
+                        failed.push(FailedCall { blocks, error });
                     }
-                    Err(e) => return Err(e),
+                    Err(error) if Tolerance::Unavailability.covers(&error) => {
+                        return Err(FailedCall { blocks, error }.into_error(plan));
+                    }
+                    Err(error) => return Err(error),
                 }
             }
         }
-        match failed.filter(|_| !left.is_empty()) {
-            Some(e) => Err(e),
-            None => Ok(FanOutResult { parts, heads: 0, blocks: plan }),
-        }
+        Ok((parts, failed))
     }
 
     /// Returns the rendezvous key that selects the store-gateway of a block.

@@ -1,4 +1,4 @@
-//! Logic shared by all services: tenant mapping, matcher translation and time ranges.
+//! Logic shared by all services: tenant mapping and matcher translation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 use varve_federation::{Config, ConfigError, SourceLabel};
-use varve_model::{Error, Matcher, RequestMemory, TenantId, TimeRange};
+use varve_model::{Error, Matcher, RequestMemory, TenantId};
 use varve_service::{Querier, RequestPool, ResponseMemory, Rules, TenantRegistry, parse_request};
 use varve_wire::status::status;
 use varve_wire::thanos::exemplars_server::ExemplarsServer;
@@ -118,26 +118,13 @@ impl Endpoint {
     /// Removes the matchers on this cluster's external labels. Returns `None` if those matchers
     /// exclude this cluster.
     pub(crate) fn local_matchers(&self, mut matchers: Vec<Matcher>) -> Option<Vec<Matcher>> {
-        let mut cluster_matchers =
-            matchers.extract_if(.., |matcher| matcher.name() == CLUSTER_LABEL);
-        if cluster_matchers.any(|matcher| !matcher.matches(self.label.value())) {
+        if !SourceLabel::replacing(CLUSTER_LABEL, self.label.value()).can_match(&matchers) {
             // Another Varve cluster that queries through Thanos uses such a matcher to exclude the
             // clusters that it reads directly.
             return None;
         }
-        drop(cluster_matchers);
+        matchers.retain(|matcher| matcher.name() != CLUSTER_LABEL);
         self.label.rewrite(&matchers).map(|local| local.matchers)
-    }
-
-    /// Clamps an inclusive time range to the period for which the tenant has all raw samples.
-    /// Earlier data may be rollups, which Thanos would mistake for samples.
-    pub(crate) async fn raw_range(
-        &self,
-        tenant: &TenantId,
-        (first, last): (i64, i64),
-    ) -> Result<TimeRange, Status> {
-        let horizon = self.querier.raw_horizon(tenant.clone()).await.map_err(to_status)?;
-        Ok(TimeRange::new(first.saturating_sub(1).max(horizon), last))
     }
 }
 

@@ -2,19 +2,18 @@
 
 use futures::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
-use varve_model::{Exemplar, Labels};
+use varve_model::{Exemplar, Labels, TimeRange};
 use varve_promql::parse::parse_expr_within;
-use varve_service::{ClusterOptions, SeriesExemplars, parse_request};
+use varve_service::{SeriesExemplars, parse_request};
 use varve_wire::thanos::exemplars_response::Result as Frame;
 use varve_wire::thanos::exemplars_server::Exemplars;
 use varve_wire::thanos::{
-    self, ExemplarData, ExemplarsRequest, ExemplarsResponse, LabelSet, PartialResponseStrategy,
-    to_thanos_labels,
+    self, ExemplarData, ExemplarsRequest, ExemplarsResponse, LabelSet, to_thanos_labels,
 };
 
 use crate::Endpoint;
 use crate::endpoint::{respond, to_status};
-use crate::store::missing_samples;
+use crate::store::{missing_samples, partial_options};
 
 type Frames = BoxStream<'static, Result<ExemplarsResponse, Status>>;
 
@@ -40,9 +39,8 @@ impl Exemplars for Endpoint {
         if selectors.is_empty() {
             return Ok(Response::new(stream::empty().boxed()));
         }
-        let range = self.raw_range(&tenant, (start, end)).await?;
-        let allows_partial = partial_response_strategy == PartialResponseStrategy::Warn as i32;
-        let clusters = ClusterOptions::with_partial_response(allows_partial);
+        let range = TimeRange::between(start, end);
+        let clusters = partial_options(false, partial_response_strategy);
         let response = self.querier.exemplars(tenant.clone(), selectors, range, clusters);
         let response = response.await.map_err(to_status)?;
         let warnings = missing_samples(&response.omissions).into_iter().map(Frame::Warning);

@@ -13,15 +13,9 @@ use crate::Endpoint;
 #[tonic::async_trait]
 impl Info for Endpoint {
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
-        // Info requests carry no tenant, so report the union of all tenants' time ranges.
-        let (mut min_time, max_time) = (i64::MAX, TIME_BOUNDS.1);
-        for tenant in self.tenants.values() {
-            // If the tenant's raw horizon cannot be read, assume that the tenant has raw samples
-            // for all time.
-            let horizon = self.querier.raw_horizon(tenant.clone()).await.unwrap_or(i64::MIN);
-            min_time = min_time.min(horizon.saturating_add(1));
-        }
-        let min_time = min_time.clamp(TIME_BOUNDS.0, TIME_BOUNDS.1);
+        // Thanos silently skips a store outside its time range. The range therefore includes the
+        // periods that have only rollups, so that their reads fail or return a warning.
+        let (min_time, max_time) = TIME_BOUNDS;
         let labels = LabelSet { labels: to_thanos_labels(&self.label.add(&Labels::empty())) };
         let tsdb = TsdbInfo { labels: Some(labels.clone()), min_time, max_time };
         Ok(Response::new(InfoResponse {

@@ -11,6 +11,7 @@ use varve_wire::thanos::{
 
 use crate::Endpoint;
 use crate::endpoint::{respond, to_status};
+use crate::store::partial_options;
 
 type Frames = BoxStream<'static, Result<MetricMetadataResponse, Status>>;
 
@@ -23,7 +24,8 @@ impl Metadata for Endpoint {
         request: Request<MetricMetadataRequest>,
     ) -> Result<Response<Frames>, Status> {
         let tenant = self.tenant(&request)?;
-        let MetricMetadataRequest { metric, limit, .. } = request.into_inner();
+        let MetricMetadataRequest { metric, limit, partial_response_strategy } =
+            request.into_inner();
         if limit == 0 {
             return Ok(Response::new(stream::empty().boxed()));
         }
@@ -31,6 +33,7 @@ impl Metadata for Endpoint {
             metric: Some(metric).filter(|metric| !metric.is_empty()),
             // A negative limit means no limit.
             limit: usize::try_from(limit).unwrap_or(0),
+            clusters: partial_options(false, partial_response_strategy),
             ..MetadataQuery::default()
         };
         let response = self.querier.metadata(tenant.clone(), query).await.map_err(to_status)?;

@@ -59,7 +59,9 @@ impl Store for Endpoint {
         let Some(matchers) = matchers else {
             return Ok(Response::new(Default::default()));
         };
-        let query = self.series_query(&tenant, matchers, (request.start, request.end)).await?;
+        let clusters =
+            partial_options(request.partial_response_disabled, request.partial_response_strategy);
+        let query = series_query(matchers, (request.start, request.end), clusters);
         let names = self.querier.labels(tenant.clone(), query).await;
         let (mut names, warnings, memory) = collect_list(names).await?;
         if !names.is_empty() {
@@ -89,7 +91,9 @@ impl Store for Endpoint {
         else {
             return Ok(Response::new(Default::default()));
         };
-        let query = self.series_query(&tenant, matchers, (request.start, request.end)).await?;
+        let clusters =
+            partial_options(request.partial_response_disabled, request.partial_response_strategy);
+        let query = series_query(matchers, (request.start, request.end), clusters);
         if request.label != self.label.name() {
             let values = self.querier.label_values(tenant.clone(), request.label, query).await;
             let (mut values, warnings, memory) = collect_list(values).await?;
@@ -120,9 +124,11 @@ impl Endpoint {
         matchers: Vec<Matcher>,
         request: SeriesRequest,
     ) -> Result<(Frames, Option<ResponseMemory>), Status> {
-        let range = self.raw_range(&tenant, (request.min_time, request.max_time)).await?;
+        let range = TimeRange::between(request.min_time, request.max_time);
+        let clusters =
+            partial_options(request.partial_response_disabled, request.partial_response_strategy);
         let query = SamplesQuery {
-            partial_response: Some(allows_partial(&request)),
+            partial_response: clusters.partial_response,
             label_rewriter: Some(self.relabeler(request.without_replica_labels)),
             ..SamplesQuery::new(matchers, range)
         };
@@ -148,11 +154,11 @@ impl Endpoint {
         matchers: Vec<Matcher>,
         request: SeriesRequest,
     ) -> Result<(Frames, Option<ResponseMemory>), Status> {
-        let query =
-            self.series_query(&tenant, matchers, (request.min_time, request.max_time)).await?;
-        let clusters = ClusterOptions::with_partial_response(allows_partial(&request));
+        let clusters =
+            partial_options(request.partial_response_disabled, request.partial_response_strategy);
+        let query = series_query(matchers, (request.min_time, request.max_time), clusters);
         let name = self.relabeler(request.without_replica_labels);
-        let found = self.querier.series(tenant, SeriesQuery { clusters, ..query }).await;
+        let found = self.querier.series(tenant, query).await;
         let (all, warnings, memory) = collect_list(found).await?;
         // Sort when the stream is first polled, which happens off the serving threads.
         let series = stream::once(async move {
@@ -179,23 +185,23 @@ impl Endpoint {
             }
         })
     }
-
-    async fn series_query(
-        &self,
-        tenant: &TenantId,
-        matchers: Vec<Matcher>,
-        times: (i64, i64),
-    ) -> Result<SeriesQuery, Status> {
-        let range = Some(self.raw_range(tenant, times).await?);
-        let selectors = Some(matchers).filter(|all| !all.is_empty()).into_iter().collect();
-        Ok(SeriesQuery { selectors, range, ..SeriesQuery::default() })
-    }
 }
 
-/// Returns whether a request accepts a result that lacks samples and has a warning.
-fn allows_partial(request: &SeriesRequest) -> bool {
-    !request.partial_response_disabled
-        && request.partial_response_strategy == PartialResponseStrategy::Warn as i32
+/// Returns the query for an inclusive time range.
+fn series_query(
+    matchers: Vec<Matcher>,
+    (first, last): (i64, i64),
+    clusters: ClusterOptions,
+) -> SeriesQuery {
+    let selectors = Some(matchers).filter(|all| !all.is_empty()).into_iter().collect();
+    SeriesQuery { selectors, range: Some(TimeRange::between(first, last)), limit: 0, clusters }
+}
+
+/// Returns the options for the partial response fields of a request.
+pub(crate) fn partial_options(is_disabled: bool, strategy: i32) -> ClusterOptions {
+    ClusterOptions::with_partial_response(
+        !is_disabled && strategy == PartialResponseStrategy::Warn as i32,
+    )
 }
 
 /// Returns the warnings of a response. Thanos fails a strict query for any warning, so only missing

@@ -24,7 +24,8 @@ impl Service {
         limit: Duration,
     ) -> Result<QueryResponse<Vec<u8>>, Error> {
         let (started, span) = (Instant::now(), spans::query(&tenant, &parts[0]));
-        let sources = self.sources(&tenant, &ClusterOptions::default());
+        // The other cluster decides whether it accepts the reported omissions.
+        let sources = self.sources(&tenant, &ClusterOptions::with_partial_response(true));
         let work = async {
             let _permit = self.acquire_permit(&tenant).await?;
             let evaluation = Evaluation::until(started + limit);

@@ -2,11 +2,11 @@
 //!
 //! A background task reads a few batches ahead of the client. The query timeout applies until the
 //! last batch is consumed, and the task stops when the client disconnects. An error before the
-//! first batch fails the request. A later error is yielded as the last item of the stream.
+//! response starts fails the request. A later error is yielded as the last item of the stream.
 
 use std::sync::Arc;
 
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::mpsc;
 use varve_model::{Error, ErrorKind};
 use varve_query::{ResultSender, Session};
@@ -21,20 +21,48 @@ use crate::sources::with_coverage;
 const BATCHES_AHEAD: usize = 2;
 
 impl Service {
-    /// Starts reading a list and waits for its first batch.
+    /// Starts reading a list, and waits until it ends or has more than `held` entries. The response
+    /// reports the data that is missing up to then.
     pub(crate) async fn list<T: Send + 'static, F>(
         &self,
         call: &'static str,
-        session: Arc<Session>,
+        (session, held): (Arc<Session>, usize),
         read: impl FnOnce(Arc<Session>, ResultSender<T>) -> F + Send,
     ) -> Result<QueryResponse<Batches<T>>, Error>
+    where
+        F: Future<Output = Result<(), varve_model::Error>> + Send + 'static,
+    {
+        let mut batches = self.start_list(call, Arc::clone(&session), read);
+        let (mut first, mut count) = (Vec::new(), 0);
+        while count <= held
+            && let Some(batch) = batches.try_next().await?
+        {
+            count += batch.0.len();
+            first.push(Ok(batch));
+        }
+        let response = with_coverage(&session, ());
+        let claims_complete = response.omissions.is_complete();
+        // A response that has started cannot get a warning, so it must not end successfully.
+        let late_error = stream::iter(claims_complete.then_some(session)).filter_map(|session| {
+            std::future::ready(session.coverage().omissions.require_complete().err().map(Err))
+        });
+        Ok(response.with_value(stream::iter(first).chain(batches).chain(late_error).boxed()))
+    }
+
+    /// Starts reading a list.
+    pub(crate) fn start_list<T: Send + 'static, F>(
+        &self,
+        call: &'static str,
+        session: Arc<Session>,
+        read: impl FnOnce(Arc<Session>, ResultSender<T>) -> F,
+    ) -> Batches<T>
     where
         F: Future<Output = Result<(), varve_model::Error>> + Send + 'static,
     {
         let tenant = session.tenant().clone();
         let (send, receiver) = mpsc::channel(BATCHES_AHEAD);
         let client = send.clone();
-        let read = read(Arc::clone(&session), send);
+        let read = read(session, send);
         let share = CpuShare::of(tenant.as_str());
         let reading = tokio::spawn(trace::inherit(self.instrumented(call, &tenant, async move {
             tokio::select! {
@@ -58,10 +86,7 @@ impl Service {
             });
             result.err().map(|e| (Err(e), None))
         });
-        // Fuse the stream, because an empty list ends immediately and is polled again below.
-        let mut batches = batches.fuse().boxed();
-        let first = batches.next().await.transpose()?;
-        let batches = stream::iter(first.map(Ok)).chain(batches).boxed();
-        Ok(with_coverage(&session, batches))
+        // Fuse the stream, because a short list ends before its response starts.
+        batches.fuse().boxed()
     }
 }

@@ -31,6 +31,10 @@ use crate::{Service, cardinality};
 const INCOMPLETE: &str =
     "query cost estimate is incomplete: info() selects additional series at runtime";
 
+/// Maximum number of series that are read before the response starts, if it may be partial. A source
+/// that fails later aborts the response.
+const MAX_HELD_SERIES: usize = 50_000;
+
 fn ms(d: Duration) -> i64 {
     i64::try_from(d.as_millis()).unwrap_or(i64::MAX)
 }
@@ -298,7 +302,8 @@ impl Querier for Service {
             // block other queries.
             let _permit = this.acquire_permit(&tenant).await?;
             selectors.iter().for_each(|matchers| this.record_read(&tenant, matchers, &[]));
-            let session = this.reader.session(tenant.clone());
+            let session =
+                this.reader.tolerant_session(tenant.clone(), this.tolerance(partial_response));
             let (series, batches) =
                 session.sorted(&selectors, (range, rollup_columns), label_rewriter).await?;
             let coverage = session.coverage();
@@ -356,10 +361,6 @@ impl Querier for Service {
         self.request_progress(tenant).await
     }
 
-    async fn raw_horizon(&self, tenant: TenantId) -> Result<i64, Error> {
-        self.reader.session(tenant).raw_horizon().await
-    }
-
     async fn exemplars(
         &self,
         tenant: TenantId,
@@ -394,14 +395,16 @@ impl Querier for Service {
         let allows_partial = this.allows_partial(query.clusters.partial_response);
         let response = if this.has_multiple_sources() {
             let list = |all: Arc<dyn ListSource>, query, budget| all.series(query, budget);
-            this.instrumented("series", &tenant, this.list_all(&tenant, query, list)).await?
+            let sources = this.sources(&tenant, &query.clusters);
+            this.instrumented("series", &tenant, this.list_all(sources, query, list)).await?
         } else {
-            let SeriesQuery { selectors, range, limit, .. } = query;
+            let SeriesQuery { selectors, range, limit, clusters } = query;
+            let session =
+                this.reader.tolerant_session(tenant, this.tolerance(clusters.partial_response));
+            let held = if allows_partial { MAX_HELD_SERIES } else { 0 };
             let range = range.unwrap_or(TimeRange::ALL);
-            this.list("series", this.reader.session(tenant), |session, to| async move {
-                session.series(&selectors, range, limit, &to).await?;
-                // A read that moves to a newer catalog version can find damage after its first batch.
-                check_complete(&session.coverage().omissions, allows_partial)
+            this.list("series", (session, held), |session, to| async move {
+                session.series(&selectors, range, limit, &to).await
             })
             .await?
         };
@@ -419,11 +422,13 @@ impl Querier for Service {
         this.record_values(&tenant, "", &query.selectors);
         if this.has_multiple_sources() {
             let list = |all: Arc<dyn ListSource>, query, budget| all.strings(None, query, budget);
-            return this.instrumented("labels", &tenant, this.list_all(&tenant, query, list)).await;
+            let sources = this.lookup_sources(&tenant, &query.clusters);
+            return this.instrumented("labels", &tenant, this.list_all(sources, query, list)).await;
         }
-        let SeriesQuery { selectors, range, limit, .. } = query;
+        let SeriesQuery { selectors, range, limit, clusters } = query;
+        let session = this.reader.tolerant_session(tenant, this.lookup_tolerance(&clusters));
         let range = range.unwrap_or(TimeRange::ALL);
-        this.list("labels", this.reader.session(tenant), |session, to| async move {
+        this.list("labels", (session, 0), |session, to| async move {
             session.label_names(&selectors, range, limit, &to).await
         })
         .await
@@ -448,13 +453,15 @@ impl Querier for Service {
             let name = Some(name);
             let list =
                 |all: Arc<dyn ListSource>, query, budget| all.strings(name.clone(), query, budget);
+            let sources = this.lookup_sources(&tenant, &query.clusters);
             return this
-                .instrumented("label_values", &tenant, this.list_all(&tenant, query, list))
+                .instrumented("label_values", &tenant, this.list_all(sources, query, list))
                 .await;
         }
-        let SeriesQuery { selectors, range, limit, .. } = query;
+        let SeriesQuery { selectors, range, limit, clusters } = query;
+        let session = this.reader.tolerant_session(tenant, this.lookup_tolerance(&clusters));
         let range = range.unwrap_or(TimeRange::ALL);
-        this.list("label_values", this.reader.session(tenant), |session, to| async move {
+        this.list("label_values", (session, 0), |session, to| async move {
             session.label_values(&name, &selectors, range, limit, &to).await
         })
         .await
@@ -550,9 +557,11 @@ impl Querier for Service {
             Subject::Selectors(slice::from_ref(&matchers), Some(range)),
         )?;
         this.require_stored_tenant("cardinality")?;
-        this.list("active_series", this.reader.head_session(tenant), |session, to| async move {
-            session.series(&[matchers], range, 0, &to).await
-        })
+        this.list(
+            "active_series",
+            (this.reader.head_session(tenant), 0),
+            |session, to| async move { session.series(&[matchers], range, 0, &to).await },
+        )
         .await
     }
 
@@ -581,7 +590,7 @@ impl Querier for Service {
     ) -> Result<QueryResponse<BTreeMap<String, Vec<Metadata>>>, Error> {
         let at_most = |n: usize| if n == 0 { usize::MAX } else { n };
         self.instrumented("metadata", &tenant, async {
-            let sources = self.sources(&tenant, &query.clusters);
+            let sources = self.lookup_sources(&tenant, &query.clusters);
             let find = || sources.lists(self).metadata(query.metric.clone());
             let items = sources.with_restarts(find).await?;
             let limit_set = |set: std::collections::BTreeSet<Metadata>| {

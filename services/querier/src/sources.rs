@@ -15,8 +15,8 @@ use varve_model::{Error, Labels, Matcher, Omissions, Severity, TenantId, TimeRan
 use varve_promql::engine::Query;
 use varve_promql::source::{MemoryBudget, Reservation, SeriesSource};
 use varve_promql::value::QueryOutput;
-use varve_query::{Coverage, Session, SessionSource};
-use varve_service::{Batches, ClusterOptions, QueryResponse, SeriesQuery, TENANT_LABEL};
+use varve_query::{Coverage, Session, SessionSource, Tolerance};
+use varve_service::{Batches, Caller, ClusterOptions, QueryResponse, SeriesQuery, TENANT_LABEL};
 
 use crate::Service;
 use crate::local::LocalEvaluator;
@@ -92,9 +92,23 @@ pub(crate) fn check_complete(omissions: &Omissions, allows_partial: bool) -> Res
 impl Service {
     /// Opens the sources of a request.
     pub(crate) fn sources(&self, tenant: &TenantId, clusters: &ClusterOptions) -> Sources {
+        self.open_sources(tenant, clusters, self.tolerance(clusters.partial_response))
+    }
+
+    /// Opens the sources of a lookup of labels or metadata.
+    pub(crate) fn lookup_sources(&self, tenant: &TenantId, clusters: &ClusterOptions) -> Sources {
+        self.open_sources(tenant, clusters, self.lookup_tolerance(clusters))
+    }
+
+    fn open_sources(
+        &self,
+        tenant: &TenantId,
+        clusters: &ClusterOptions,
+        tolerance: Tolerance,
+    ) -> Sources {
         let source = |tenant: &TenantId| Source {
             tenant: tenant.clone(),
-            session: self.reader.session(tenant.clone()),
+            session: self.reader.tolerant_session(tenant.clone(), tolerance),
             others: None,
             shared: None,
         };
@@ -108,7 +122,7 @@ impl Service {
         queries: impl Iterator<Item = &'a Query>,
     ) -> Sources {
         let selections: Vec<_> = queries.flat_map(|query| self.engine.selections(query)).collect();
-        let mut sources = self.sources(tenant, &ClusterOptions::default());
+        let mut sources = self.open_sources(tenant, &ClusterOptions::default(), Tolerance::Nothing);
         for one in &mut sources.tenants {
             one.shared = Some(one.session.source_for(selections.clone()));
         }
@@ -123,18 +137,17 @@ impl Service {
         };
         let ClusterOptions { partial_response, replica_labels, local_history } = clusters;
         let access = &self.caller.access_matchers;
+        let accepts_outages = self.tolerance(*partial_response) == Tolerance::Unavailability;
+        let partial_header = accepts_outages.then_some((Caller::PARTIAL_HEADER, "1"));
         let request = |tenants: &[TenantId], stores| {
+            let headers = self.caller.forwarded_headers().into_iter().chain(partial_header);
             let options = RequestOptions {
                 allow_partial: *partial_response,
                 replica_labels: replica_labels.clone(),
                 local_history: *local_history,
                 stores,
             };
-            federation.request(
-                Origin::new(tenants, self.caller.forwarded_headers()),
-                access,
-                options,
-            )
+            federation.request(Origin::new(tenants, headers), access, options)
         };
         let (mut stores, mut shared_clusters) = (Stores::All, None);
         if tenants.len() > 1 {
@@ -155,6 +168,21 @@ impl Service {
         requested.unwrap_or(self.strategy == Strategy::BestEffort)
     }
 
+    /// Returns the failures of local sources after which a request continues.
+    pub(crate) fn tolerance(&self, requested: Option<bool>) -> Tolerance {
+        match self.allows_partial(requested) {
+            false => Tolerance::Nothing,
+            // Built-in features retry, because they would mistake an outage for a lack of samples.
+            true if self.caller.is_builtin || self.caller.is_remote_strict => Tolerance::Damage,
+            true => Tolerance::Unavailability,
+        }
+    }
+
+    /// Like [`Self::tolerance`], for a lookup of labels or metadata. Damage never fails a lookup.
+    pub(crate) fn lookup_tolerance(&self, clusters: &ClusterOptions) -> Tolerance {
+        self.tolerance(clusters.partial_response).max(Tolerance::Damage)
+    }
+
     /// Returns whether requests read several tenants or federated clusters.
     pub(crate) fn has_multiple_sources(&self) -> bool {
         self.others.is_some() || !self.tenants.is_empty()
@@ -163,12 +191,11 @@ impl Service {
     /// Lists series, label names or label values from all sources.
     pub(crate) async fn list_all<T: Send + 'static>(
         &self,
-        tenant: &TenantId,
+        sources: Sources,
         query: SeriesQuery,
         list: impl Fn(Arc<dyn ListSource>, ListQuery, Arc<dyn MemoryBudget>) -> ListFuture<T>,
     ) -> Result<QueryResponse<Batches<T>>, Error> {
-        let SeriesQuery { selectors, range, limit, clusters } = query;
-        let sources = self.sources(tenant, &clusters);
+        let SeriesQuery { selectors, range, limit, .. } = query;
         let budget: Arc<dyn MemoryBudget> = sources.session().budget();
         let query = ListQuery { selectors, range, limit };
         let ListResult { mut items, mut charges } = sources
@@ -348,10 +375,10 @@ impl ListSource for LocalLists {
         let (service, session) = (self.service.clone(), Arc::clone(&self.session));
         let ListQuery { selectors, range, limit } = query;
         async move {
-            let list = service.list("series", session, |session, to| async move {
+            let list = service.start_list("series", session, |session, to| async move {
                 session.series(&selectors, range.unwrap_or(TimeRange::ALL), limit, &to).await
             });
-            collect_list(list.await?).await
+            collect_list(list).await
         }
         .boxed()
     }
@@ -367,13 +394,13 @@ impl ListSource for LocalLists {
         let range = range.unwrap_or(TimeRange::ALL);
         let call = if of.is_some() { "label_values" } else { "labels" };
         async move {
-            let list = service.list(call, session, |session, to| async move {
+            let list = service.start_list(call, session, |session, to| async move {
                 match of {
                     Some(name) => session.label_values(&name, &selectors, range, limit, &to).await,
                     None => session.label_names(&selectors, range, limit, &to).await,
                 }
             });
-            collect_list(list.await?).await
+            collect_list(list).await
         }
         .boxed()
     }
@@ -390,8 +417,8 @@ impl ListSource for LocalLists {
 }
 
 /// Collects all batches of a list.
-async fn collect_list<T>(response: QueryResponse<Batches<T>>) -> Result<ListResult<T>, Error> {
-    let batches: Vec<(Vec<T>, Reservation)> = response.value.try_collect().await?;
+async fn collect_list<T>(batches: Batches<T>) -> Result<ListResult<T>, Error> {
+    let batches: Vec<(Vec<T>, Reservation)> = batches.try_collect().await?;
     let (items, charges): (Vec<_>, Vec<_>) = batches.into_iter().unzip();
     Ok(ListResult { items: items.into_iter().flatten().collect(), charges })
 }

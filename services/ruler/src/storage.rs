@@ -56,7 +56,8 @@ impl Scope<'_> {
         self.sources == slice::from_ref(self.tenant)
     }
 
-    fn allows_partial(self) -> bool {
+    /// Returns whether the group accepts a result that lacks samples.
+    pub(crate) fn allows_partial(self) -> bool {
         self.strategy == Strategy::Warn
     }
 

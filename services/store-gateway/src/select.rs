@@ -4,19 +4,20 @@ use std::sync::Arc;
 
 use futures::TryStreamExt;
 use tonic::Status;
-use varve_block::{BlockReader, SourceId};
+use varve_block::{BlockError, BlockReader, SourceId};
 use varve_model::rollup::RollupNeeds;
 use varve_model::{Matcher, TimeRange, TimeRanges};
 use varve_store_rpc::in_process::SelectPart;
 use varve_store_rpc::known::KnownSeries;
 use varve_store_rpc::stream::Frames;
+use varve_wire::status::status;
 use varve_wire::{convert, v1};
 
 use crate::Gateway;
 use crate::admission::max_select_bytes;
 use crate::metrics::Metrics;
 use crate::parallel::{Sender, StopReason, put, read_concurrently};
-use crate::scope::{from_block, read_matchers};
+use crate::scope::read_matchers;
 
 /// Target size of a part with rollups, in bytes. A part can exceed the target by one series.
 const ROLLUP_PART_BYTES: usize = 1 << 20;
@@ -56,7 +57,8 @@ async fn select_block(
     params: Arc<SelectParams>,
 ) -> Result<(), StopReason> {
     let (matchers, hashes) = (params.matchers.clone(), Arc::clone(&params.hashes));
-    let failed = |error| StopReason::Failed(from_block(error));
+    let id = reader.entry().id;
+    let failed = |e: BlockError| StopReason::Failed(status(e.kind(), format!("block {id}: {e}")));
     if reader.entry().resolution == 0 {
         let known = params.known.of(SourceId::of_block(reader.entry().id));
         let mut batches = reader.select_batches(matchers, times, hashes, known);

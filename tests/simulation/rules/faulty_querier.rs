@@ -127,10 +127,6 @@ impl Querier for FaultyQuerier {
         self.0.read(tenant, query).await
     }
 
-    async fn raw_horizon(&self, tenant: TenantId) -> Result<i64, Error> {
-        self.0.raw_horizon(tenant).await
-    }
-
     async fn exemplars(
         &self,
         tenant: TenantId,

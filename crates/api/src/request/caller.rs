@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use http::header::{CACHE_CONTROL, USER_AGENT};
 use http::{HeaderMap, HeaderValue};
 use varve_service::Caller;
+use varve_wire::federation::OWN_DATA_HEADER;
 
 /// Internal header that carries the client address to handlers. A value from the client is replaced.
 const CLIENT_HEADER: &str = "x-varve-peer";
@@ -19,6 +20,8 @@ pub(crate) fn caller_from_headers(headers: &HeaderMap) -> Caller {
         agent: truncated_header(headers, USER_AGENT.as_str()),
         no_store,
         is_web_ui: headers.contains_key(Caller::UI_HEADER),
+        is_remote_strict: headers.contains_key(OWN_DATA_HEADER)
+            && !headers.contains_key(Caller::PARTIAL_HEADER),
         is_remote_builtin: headers.contains_key(Caller::BUILTIN_HEADER),
         user: truncated_header(headers, "X-Grafana-User"),
         dashboard: truncated_header(headers, "X-Dashboard-Uid"),

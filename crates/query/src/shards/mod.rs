@@ -128,7 +128,14 @@ impl Sharder for QuerySharder {
         requests: Vec<SelectRequest>,
     ) -> BoxFuture<'static, Result<Option<ShardPlan>, Error>> {
         let query = Arc::clone(&self.0);
-        async move { query.plan(&requests).await }.boxed()
+        async move {
+            match query.plan(&requests).await {
+                // The catalog is unreadable. The query then reads only the heads, without shards.
+                Err(error) if query.source.session.tolerates(&error) => Ok(None),
+                plan => plan,
+            }
+        }
+        .boxed()
     }
 
     fn evaluate(

@@ -2,6 +2,8 @@
 //! late samples and expired raw samples.
 
 mod block_filters;
+mod overlapping_selectors;
+mod partial_results;
 mod shard_requests;
 mod tails;
 mod world;

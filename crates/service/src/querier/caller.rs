@@ -31,6 +31,8 @@ pub struct Caller {
     /// Whether the request comes from a built-in feature of Varve. Such requests are never blocked,
     /// and their cost is not charged to the tenant.
     pub is_builtin: bool,
+    /// Whether another cluster sent the request for a query that must fail during an outage.
+    pub is_remote_strict: bool,
     /// Whether another cluster sent the request for one of its built-in features. Such a request does
     /// not count as use of a metric. Any client can claim this, so it grants no privileges.
     pub is_remote_builtin: bool,
@@ -48,6 +50,8 @@ impl Caller {
     pub const UI_HEADER: &str = "x-varve-ui";
     /// The header that sets [`Self::is_remote_builtin`].
     pub const BUILTIN_HEADER: &str = "x-varve-builtin";
+    /// The header that clears [`Self::is_remote_strict`].
+    pub const PARTIAL_HEADER: &str = "x-varve-partial";
 
     /// Returns the headers that identify the caller to a remote cluster. Unknown values are empty.
     pub fn forwarded_headers(&self) -> [(&'static str, &str); 6] {

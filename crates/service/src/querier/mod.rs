@@ -139,13 +139,6 @@ pub trait Querier: Send + Sync {
         Vec::new()
     }
 
-    /// Returns the time up to which raw samples have expired, in milliseconds since the epoch, or
-    /// `i64::MIN` if none have. All later raw samples are available.
-    async fn raw_horizon(&self, tenant: TenantId) -> Result<i64, Error> {
-        drop(tenant);
-        Ok(i64::MIN)
-    }
-
     /// Returns the exemplars in `range` of the series that match any of `selectors`.
     async fn exemplars(
         &self,

@@ -79,6 +79,8 @@ impl ResultsCache {
         {
             match self.resume(session, &grid, (&key, entry.value()), &evaluate).await {
                 Ok(Some(output)) => return Ok(output),
+                // The evaluation continues without the catalog.
+                Err(error) if session.tolerates(&error) => {}
                 // The whole query may fail with a different error, or need less memory.
                 Err(error) if !error.kind.is_execution() && error.kind != ErrorKind::CostLimit => {
                     return Err(error);

@@ -15,6 +15,7 @@ impl Run<'_> {
         &self,
         key: &LabelKey,
         range: TimeRange,
+        allows_partial: bool,
     ) -> Result<Vec<String>, Error> {
         let label = key.label.as_str();
         let recorded = self.ruler.discovery.lock().await.recorded_metrics(key);
@@ -27,6 +28,9 @@ impl Run<'_> {
         let query = SeriesQuery { selectors, range: Some(range), ..SeriesQuery::default() };
         let SourceReader { querier, tenant } = key.reader(&self.ruler.shared.storage)?;
         let response = querier.label_values(tenant.clone(), label.to_owned(), query).await?;
+        if !allows_partial {
+            response.omissions.require_complete()?;
+        }
         let candidates: Vec<String> = response.value.map_ok(|batch| batch.0).try_concat().await?;
         if label != CLUSTER_LABEL {
             return Ok(candidates);

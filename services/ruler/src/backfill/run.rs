@@ -67,7 +67,10 @@ impl Run<'_> {
             });
             if let Some(key) = for_each.as_ref().filter(|_| !values.contains_key(&for_each)) {
                 let each = |value| Some(ForEachValue { label: key.label.clone(), value });
-                let active = self.label_values(key, day).await?;
+                let allows_partial = stage
+                    .iter()
+                    .all(|one| one.for_each.is_none() || one.group.scope().allows_partial());
+                let active = self.label_values(key, day, allows_partial).await?;
                 values.insert(for_each.clone(), active.into_iter().map(each).collect());
             }
             for each in &values[&for_each] {
