@@ -1,6 +1,7 @@
 //! Tests operations that replace nodes: empty disks, `forget`, and recovery after the loss of all
 //! disks.
 
+use std::process::Command;
 use std::time::Duration;
 
 use varve_tests::client::Client;
@@ -168,12 +169,21 @@ fn recovery_after_a_clean_shutdown_records_no_loss() {
     let mut cluster = named_nodes(dir.path(), config, &["a", "b", "c"]).started();
     write(&cluster.all[0], 0);
     cluster.all[0].ship();
+    let assert_backup_succeeds = || {
+        let args = ["backup", "backup", "--ship", "--keep-last=1", "--bucket-url=./bucket"];
+        let output = Command::new(crate::BINARY).args(args).current_dir(dir.path()).output();
+        let output = output.expect("run varve");
+        let is_pruned = String::from_utf8_lossy(&output.stdout).contains("kept 1 snapshots");
+        assert!(output.status.success() && is_pruned, "{output:?}");
+    };
+    assert_backup_succeeds();
     wait_for_unshipped(&cluster.all[0], false);
     cluster.all.iter_mut().for_each(Varve::terminate);
     recover_onto_empty_disks(&mut cluster);
     cluster.settle();
     assert_sample_count(&cluster.all[1], 1);
     assert_eq!(warning_at(&cluster.all[1], 60), "");
+    assert_backup_succeeds();
 }
 
 #[test]
