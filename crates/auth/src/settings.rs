@@ -170,7 +170,8 @@ impl Settings {
         let damaged = self.users.iter().filter(is_damaged);
         let suspended =
             Vec::from_iter(damaged.map(|user| User { is_suspended: true, ..user.clone() }));
-        self.users = [listed, suspended].concat();
+        // The first match applies, so a later entry must not take the place of a suspended entry.
+        self.users = [suspended, listed].concat();
     }
 
     fn user(&self, config: &UserConfig, errors: &mut Vec<String>) -> User {

@@ -240,6 +240,32 @@ async fn jwt_is_suspended_if_an_invalid_file_has_no_issuer() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn misspelled_entry_does_not_yield_to_a_later_entry() {
+    let dir = tempfile::tempdir().unwrap();
+    let (keys, file, signer) =
+        (dir.path().join("keys"), dir.path().join("users"), Signer::new("a"));
+    std::fs::write(&keys, json!({"keys": [signer.public()]}).to_string()).unwrap();
+    let users = |key: &str| {
+        let users =
+            json!([{key: "guests", "tenants": ["a"]}, {"group": "staff", "tenants": ["*"]}]);
+        json!({"jwt": {"key_file": keys, "audience": "varve"}, "users": users}).to_string()
+    };
+    std::fs::write(&file, users("group")).unwrap();
+    let section = Section { file: Some(file.clone()), ..Section::default() };
+    let authenticator = Authenticator::new(None, section).unwrap().unwrap();
+    std::fs::write(&file, users("gruop")).unwrap();
+    tokio::time::sleep(std::time::Duration::from_secs(6)).await;
+    for (groups, expected) in [
+        (json!(["guests", "staff"]), Err(ErrorKind::Unavailable)),
+        (json!(["staff"]), Ok("ann".to_owned())),
+    ] {
+        let claims = json!({"aud": "varve", "exp": seconds(600), "sub": "ann", "groups": groups});
+        let header = format!("Bearer {}", signer.token("ES256", &claims));
+        assert_eq!(authenticate(&authenticator, "authorization", &header).await, expected);
+    }
+}
+
 #[tokio::test]
 async fn jwt_requires_valid_signature_and_claims() {
     let dir = tempfile::tempdir().unwrap();
