@@ -44,7 +44,7 @@ pub(crate) struct Comparison<'a> {
     pub(crate) saved: &'a CatalogContents,
     pub(crate) current: &'a CatalogContents,
     pub(crate) change: CatalogChange,
-    /// Set if the catalog no longer shows whether rollups have replaced a saved block.
+    /// Set if the catalog no longer shows whether rollups or the size limit have removed a saved block.
     pub(crate) is_unproven: &'a Cell<bool>,
 }
 
@@ -150,10 +150,15 @@ impl Comparison<'_> {
             };
             let is_evicted =
                 expiry.has_size_limit && oldest_ms.is_none_or(|oldest| block.max_time <= oldest);
-            if is_rolled_up || is_evicted || block.provenance.is_only_from(&undone) {
+            if is_rolled_up
+                || (is_evicted && is_continued)
+                || block.provenance.is_only_from(&undone)
+            {
                 continue;
             }
             match self.has_kept_series(block, &deletions, &expiry).await {
+                // Only commits show that the size limit, and no accident, has removed the block.
+                Ok(true) if is_evicted => self.is_unproven.set(true),
                 Ok(true) => lost.push(block),
                 Err(error) if !is_damage(error.kind) => return Err(error),
                 // A damaged copy preserves no history.

@@ -81,7 +81,7 @@ impl Backup {
         let Some((newest, origin)) = with_origins(&all).next_back() else { return Ok(Vec::new()) };
         if let Some(source) = source.filter(|source| **source != origin.bucket) {
             let text = format!(
-                "failed to prune {}: its newest snapshot was made from bucket {}, not from {source}; use the settings of that cluster, or back up this cluster first",
+                "failed to prune {}: its newest snapshot was made from bucket {}, not from {source}; use the settings of that cluster, or back up this cluster first. The credentials of the backup belong in --backup-objstore-config-file",
                 self.url(),
                 origin.bucket
             );

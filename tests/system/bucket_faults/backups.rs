@@ -502,6 +502,36 @@ fn original_keeps_the_backup_that_a_clone_or_a_copy_has_used() {
 }
 
 #[test]
+fn size_limit_does_not_explain_the_losses_of_a_rebuilt_catalog() {
+    let temp = temp_dir();
+    let (dir, (config, bucket)) = (temp.path(), local_bucket(temp.path()));
+    let config = format!("{config}{RELEASE_SOON}compactor: {{max_bucket_size: 500GiB}}\n");
+    let mut varve = Varve::new(BINARY, "varve", dir).config(&config).started();
+    let [oldest, _] = [9, 1].map(|days| {
+        write(&varve, "m", days_ago(days));
+        ship_and_release(&varve).remove(0)
+    });
+    let back_up = || shell(dir, "varve backup ./backup --keep-last 1 --config-file varve.yaml");
+    back_up().expect("back up");
+    varve.terminate();
+
+    fs::remove_dir_all(bucket.join(TENANT).join("blocks").join(oldest)).expect("lose a block");
+    for entry in fs::read_dir(bucket.join(TENANT)).expect("list the tenant").flatten() {
+        if entry.file_name().to_string_lossy().starts_with("catalog") {
+            fs::remove_dir_all(entry.path())
+                .or_else(|_| fs::remove_file(entry.path()))
+                .expect("remove");
+        }
+    }
+    tool(dir, "varve", &["rebuild-catalog", "--tenants", TENANT]).expect("rebuild the catalog");
+    for _ in 0..2 {
+        assert_contains(&back_up().expect("back up"), "kept 2 snapshots");
+    }
+    let typo = shell(dir, "varve backup prune ./backup --keep-last 1 --bucket-url ./typo");
+    assert_contains(&typo.expect_err("the bucket is missing"), "does not exist");
+}
+
+#[test]
 fn catalog_is_not_rebuilt_in_an_empty_bucket() {
     let temp = temp_dir();
     let output =

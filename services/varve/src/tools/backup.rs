@@ -217,7 +217,11 @@ pub(crate) async fn run(
             let keep = Keep { prunes_all_histories: all_histories, ..keep };
             let config = flags.config()?;
             // A command without the settings of a cluster has the default directory as its bucket.
+            let has_bucket = config.bucket.objstore.is_some() || !config.bucket.url.is_empty();
             let source = match missing_directory(&config.bucket_url()) {
+                Some(path) if has_bucket => {
+                    return Err(format!("the bucket directory {path} does not exist").into());
+                }
                 Some(_) => None,
                 None => Some(context(&config)?.catalog.bucket().address()),
             };
