@@ -8,7 +8,7 @@ mod settings;
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
 
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use tokio::sync::Semaphore;
 use varve_bucket::{BucketConfig, Objstore};
 use varve_cluster::Address;
@@ -146,7 +146,7 @@ impl Config {
                     parse_file(path, &text, &limits_file_keys(), &mut variables)
                         .map_err(|e| format!("invalid limits file {e}"))?;
                 file.warnings.iter().for_each(|warning| warn(warning));
-                if text.trim().is_empty() {
+                if parse::<Option<IgnoredAny>>(&text).is_ok_and(|content| content.is_none()) {
                     let path = path.display();
                     if is_reload {
                         return Err(format!(

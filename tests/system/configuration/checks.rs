@@ -122,9 +122,14 @@ fn emptied_limits_file_is_not_reloaded() {
     let (file, mut config) = (dir.path().join("limits.yml"), varve_config::Config::default());
     config.limits.file = Some(file.clone());
     let load = config.overrides_loader(|_| {});
-    for (limits, is_loaded) in
-        [("", true), ("defaults: {max_series: 1}", true), ("", false), ("defaults: {}", true)]
-    {
+    for (limits, is_loaded) in [
+        ("", true),
+        ("defaults: {max_series: 1}", true),
+        ("", false),
+        ("# No tenants.\n", false),
+        ("---\n", false),
+        ("defaults: {}", true),
+    ] {
         std::fs::write(&file, limits).expect("write the limits");
         assert_eq!(load(&mut varve_runtime::Files::default()).is_ok(), is_loaded, "{limits:?}");
     }
