@@ -201,7 +201,7 @@ fn lists_report_incomplete_clusters() {
 }
 
 #[test]
-fn failed_check_of_remote_read_stores_does_not_fail_the_read() {
+fn failed_check_of_remote_read_stores_makes_the_read_incomplete() {
     let dir = tempfile::tempdir().expect("create a directory");
     let url = fake_cluster(|head| match head {
         _ if head.contains("/status/config") => {
@@ -214,13 +214,13 @@ fn failed_check_of_remote_read_stores_does_not_fail_the_read() {
         _ => (404, "", String::new()),
     });
     let eu = global(dir.path(), &format!("kind: prometheus, url: '{url}'"));
-    let response = http::get(&eu.url("/api/v1/query"), &[("query", "up[1m]")]);
-    assert!(response.status == 200 && is_complete(&response), "{}", response.body);
-    assert!(
-        response.json()["warnings"].to_string().contains("failed to check"),
-        "{}",
-        response.body
-    );
+    for (partial, status) in [("false", 422), ("true", 200)] {
+        let params = [("query", "up[1m]"), ("partial_response", partial)];
+        let response = http::get(&eu.url("/api/v1/query"), &params);
+        assert_eq!(response.status, status, "{}", response.body);
+        assert!(response.body.contains("failed to check"), "{}", response.body);
+        assert!(status != 200 || !is_complete(&response), "{}", response.body);
+    }
 }
 
 #[test]

@@ -15,9 +15,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use varve_model::promql::selector;
 use varve_model::rollup::RollupNeeds;
-use varve_model::{
-    Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, Omission, Omissions, TimeRange,
-};
+use varve_model::{Error, ErrorKind, Exemplar, Labels, Matcher, Metadata, Omissions, TimeRange};
 use varve_promql::engine::Query;
 use varve_promql::source::{MemoryBudget, ReadStats, unlimited_budget};
 
@@ -131,7 +129,7 @@ impl ClusterClient for PrometheusClient {
 
     /// Prometheus drops the warnings of its own `remote_read` stores from a remote read response. A query
     /// with two steps selects the same series from these stores, and returns their warnings.
-    /// A failure of that query is no evidence of missing samples, so it only causes a warning.
+    /// A hanging store makes that query fail, so its failure also makes the result incomplete.
     async fn unreported_omissions(
         &self,
         origin: &Origin,
@@ -159,7 +157,7 @@ impl ClusterClient for PrometheusClient {
             Err(_) => format!("no response within {timeout:?}"),
         };
         let text = format!("failed to check whether its remote_read stores are available: {cause}");
-        Ok(Omissions::from_iter([(Omission::CatalogChanges, text)]))
+        Ok(missing_data(vec![text]))
     }
 
     async fn series(

@@ -5,7 +5,7 @@
 
 use futures::stream::{self, StreamExt, TryStreamExt};
 use varve_block::BlockEntry;
-use varve_model::Error;
+use varve_model::{Error, ErrorKind};
 
 use crate::Session;
 use crate::block_retry::may_be_collected;
@@ -42,7 +42,14 @@ impl FailedCall {
             Some(block) => samples_of(std::iter::once(block)),
             None => samples_of(self.entries(plan)),
         };
-        Error::new(self.error.kind, format!("failed to read {samples}: {}", self.error))
+        let remedy = match self.error.kind {
+            ErrorKind::Corrupt | ErrorKind::NotFound => {
+                "; partial_response=true allows a partial result, and `varve cluster status` shows \
+                 the remedy once the block is quarantined"
+            }
+            _ => "",
+        };
+        Error::new(self.error.kind, format!("failed to read {samples}: {}{remedy}", self.error))
     }
 }
 

@@ -31,9 +31,11 @@ use crate::{Service, cardinality};
 const INCOMPLETE: &str =
     "query cost estimate is incomplete: info() selects additional series at runtime";
 
-/// Maximum number of series that are read before the response starts, if it may be partial. A source
-/// that fails later aborts the response.
-const MAX_HELD_SERIES: usize = 50_000;
+/// Maximum number of series that are read before the response starts. A source that fails later
+/// aborts the response.
+const MAX_HELD_SERIES: usize = 1_000;
+/// Replaces [`MAX_HELD_SERIES`] if the response may be partial.
+const MAX_HELD_PARTIAL_SERIES: usize = 50_000;
 
 fn ms(d: Duration) -> i64 {
     i64::try_from(d.as_millis()).unwrap_or(i64::MAX)
@@ -401,7 +403,7 @@ impl Querier for Service {
             let SeriesQuery { selectors, range, limit, clusters } = query;
             let session =
                 this.reader.tolerant_session(tenant, this.tolerance(clusters.partial_response));
-            let held = if allows_partial { MAX_HELD_SERIES } else { 0 };
+            let held = if allows_partial { MAX_HELD_PARTIAL_SERIES } else { MAX_HELD_SERIES };
             let range = range.unwrap_or(TimeRange::ALL);
             this.list("series", (session, held), |session, to| async move {
                 session.series(&selectors, range, limit, &to).await
