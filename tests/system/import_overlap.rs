@@ -307,6 +307,31 @@ fn other_value_of_an_external_label_is_refused_only_for_the_samples_of_the_live_
 }
 
 #[test]
+fn export_is_complete_and_is_not_relabeled_twice() {
+    let rules = "defaults: {write_relabel_configs: [\
+        {source_labels: [job], target_label: job, replacement: 'prod/$1'}], ";
+    let fixture = Fixture::with_config(&CONFIG.replace("defaults: {", rules));
+    let scraper = Scraper { start: MIDNIGHT + 1_000, external_labels: &[] };
+    scraper.write(&fixture.varve, 0..50);
+    fixture.varve.ship();
+    scraper.write(&fixture.varve, 50..100);
+
+    let source = fixture.source.to_string_lossy();
+    let export = |scrapes: i64| {
+        let end = (MIDNIGHT + scrapes * INTERVAL) / 1000;
+        fixture.tools(&["export", &source, &format!("--end={end}")])
+    };
+    let error = export(51).expect_err("the last scrape is not shipped");
+    assert!(error.contains("--bucket-only") && !fixture.source.exists(), "{error}");
+    export(50).expect("export the shipped scrapes");
+
+    fixture.wait_for_published("prod/");
+    assert!(fixture.refused(&[]).contains("--ignore-tenant-relabeling"));
+    fixture.import(&["--ignore-tenant-relabeling"]);
+    fixture.assert_scrapes(100, MIDNIGHT + DAY);
+}
+
+#[test]
 fn limits_of_the_cluster_apply_without_its_configuration_file() {
     let rules = "tenants: {anonymous: {ha_replica_labels: [twin], write_relabel_configs: [\
         {regex: job, action: labeldrop}, {source_labels: [team], regex: b, action: drop}]}}, defaults:";

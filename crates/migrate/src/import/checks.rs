@@ -26,6 +26,16 @@ const SAMPLED_MS: i64 = 5 * 60_000;
 /// Replica labels that commands list in case that the source has them.
 const USUAL_REPLICA_LABELS: [&str; 3] = ["replica", "prometheus_replica", "__replica__"];
 
+/// The sampled series of one stream.
+struct Sampled {
+    /// The labels with which the series would be stored.
+    stored: LabelSample,
+    /// The original labels of the series that the tenant's relabeling rules change.
+    renamed: LabelSample,
+    /// The values of `--replica-label` that are label names in the source.
+    replica_labels: BTreeSet<String>,
+}
+
 impl Import {
     /// Adds the refusals to `plan` that depend on series or samples. Changes nothing in the bucket.
     ///
@@ -143,7 +153,9 @@ impl Import {
             (&finest[finest.len() - 1], plan.other_servers(stream, &self.options));
         let sample = LabelSample::new(job.all_labels().into_keys().collect(), other_servers);
         let (import, owned) = (Arc::clone(self), finest.to_vec());
-        let (mut sample, names) = spawn_blocking(move || import.sample(&owned, sample)).await??;
+        let Sampled { stored: mut sample, renamed, replica_labels: names } =
+            spawn_blocking(move || import.sample(&owned, sample)).await??;
+        self.check_renamed(job, renamed, plan).await?;
         if let Some(name) = &sample.replica_label {
             plan.object(Consequence::SeparateReplicas, kept_replica_label(name));
         }
@@ -173,6 +185,28 @@ impl Import {
         Ok(names)
     }
 
+    /// Refuses to relabel series that the tenant stores unchanged, such as the series of its export.
+    async fn check_renamed(
+        &self,
+        job: &Job,
+        mut renamed: LabelSample,
+        plan: &mut Plan,
+    ) -> Result<()> {
+        if renamed.all().next().is_some() {
+            self.compare_live_series(job, &mut renamed).await?;
+        }
+        if let Some(example) = renamed.live().next() {
+            let reason = format!(
+                "tenant {}: its write_relabel_configs would change series that it already stores, such \
+                 as {example}, so queries such as sum() would count them twice. To import the series \
+                 unchanged, pass --ignore-tenant-relabeling",
+                job.tenant
+            );
+            plan.object(Consequence::SeparateSeries, reason);
+        }
+        Ok(())
+    }
+
     async fn compare_live_series(&self, job: &Job, sample: &mut LabelSample) -> Result<()> {
         let matcher = name_matcher(sample.names())?;
         for ingester in &self.ingesters.reachable {
@@ -196,31 +230,34 @@ impl Import {
         Ok(())
     }
 
-    /// Fills `sample` from the newest block of `jobs` that has series. Also returns the label names
-    /// of these series in the source. Blocks the calling thread.
-    fn sample(
-        &self,
-        jobs: &[Job],
-        mut sample: LabelSample,
-    ) -> Result<(LabelSample, BTreeSet<String>)> {
-        let mut names = BTreeSet::new();
+    /// Samples the newest block of `jobs` that has series. `stored` is the empty sample to fill.
+    /// Blocks the calling thread.
+    fn sample(&self, jobs: &[Job], stored: LabelSample) -> Result<Sampled> {
+        let renamed = LabelSample::new(BTreeSet::new(), BTreeSet::new());
+        let mut sampled = Sampled { stored, renamed, replica_labels: BTreeSet::new() };
         for job in jobs.iter().rev() {
             let block = &job.blocks[job.blocks.len() - 1];
             let recent = TimeRange::new(job.range.end - SAMPLED_MS, job.range.end);
             for range in [recent, job.range] {
                 self.source.label_sets(block, range, &mut |labels| {
                     let flags = self.options.replica_labels.iter();
-                    names.extend(flags.filter(|name| !labels.get(name).is_empty()).cloned());
-                    let stored = job.relabeling.stored_labels(labels, &block.meta);
-                    stored.into_iter().for_each(|labels| sample.add(labels));
+                    let present = flags.filter(|name| !labels.get(name).is_empty());
+                    sampled.replica_labels.extend(present.cloned());
+                    let (original, _) = job.relabeling.apply(labels, &block.meta);
+                    if let Some(stored) = job.relabeling.apply_rules(original.clone()) {
+                        if stored != original {
+                            sampled.renamed.add(original);
+                        }
+                        sampled.stored.add(stored);
+                    }
                     true
                 })?;
-                if sample.all().next().is_some() {
-                    return Ok((sample, names));
+                if sampled.stored.all().next().is_some() {
+                    return Ok(sampled);
                 }
             }
         }
-        Ok((sample, names))
+        Ok(sampled)
     }
 
     /// Runs those `jobs` without writing whose period has rollups instead of raw samples.

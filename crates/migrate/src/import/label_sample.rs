@@ -156,9 +156,14 @@ impl LabelSample {
         self.sampled().map(|series| &series.labels)
     }
 
+    /// Returns the sampled series that are live.
+    pub(super) fn live(&self) -> impl Iterator<Item = &Labels> {
+        self.sampled().filter(|series| series.is_live).map(|series| &series.labels)
+    }
+
     /// Returns whether most sampled series are live.
     pub(super) fn is_live(&self) -> bool {
-        2 * self.sampled().filter(|series| series.is_live).count() > self.sampled().count()
+        2 * self.live().count() > self.sampled().count()
     }
 
     /// Returns the series that are not live and pass `has_counterpart`, unless more series are live.

@@ -181,7 +181,8 @@ impl Import {
                 if let rules @ 1.. = limits.write_relabel_configs.len() {
                     plan.notes.push(format!(
                         "applying {rules} write_relabel_configs of tenant {tenant}; to import the \
-                         series that they drop, remove the rules and repeat the import with --reimport"
+                         series unchanged, pass --ignore-tenant-relabeling, with --reimport if they \
+                         were already imported"
                     ));
                 }
                 let destination = self.destination(stream, limits).await?;

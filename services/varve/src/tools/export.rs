@@ -9,7 +9,7 @@ use varve_migrate::commands::{export, export_parquet};
 use varve_migrate::export::ExportOptions;
 use varve_migrate::parquet_export::ParquetOptions;
 use varve_model::rollup::Resolution;
-use varve_model::{DAY_MS, Matcher, TenantId};
+use varve_model::{DAY_MS, Matcher, TenantId, TimeRange};
 use varve_querier::record_export;
 use varve_runtime::config::HumanDuration;
 use varve_tsdb::StartTimestamps;
@@ -57,7 +57,8 @@ pub(crate) struct ExportFlags {
     #[arg(long, value_parser = parse_resolution)]
     resolution: Option<Resolution>,
     /// Omit the samples that ingesters have not shipped. Use this flag for a Parquet export if
-    /// Varve is stopped or unreachable. A TSDB export always omits these samples.
+    /// Varve is stopped or unreachable. A TSDB export always omits these samples, but without this
+    /// flag it fails if they are older than an --end in the past.
     #[arg(long)]
     bucket_only: bool,
     /// Time range of each TSDB block. For Prometheus, use at most a tenth of its retention
@@ -91,6 +92,9 @@ pub(super) async fn run(flags: ExportFlags) -> Result<(), Failure> {
         (context.catalog.clone(), options.clone());
     check_no_loss(&config, catalog.bucket(), &tenant, range).await?;
     let outcome = if flags.format == Format::Tsdb {
+        if !flags.bucket_only {
+            check_shipped(&config, &catalog, &options).await?;
+        }
         export(context, &destination, options, flags.raw_only).await
     } else {
         let (tenant, selectors) = (tenant.clone(), selectors.clone());
@@ -109,6 +113,26 @@ pub(super) async fn run(flags: ExportFlags) -> Result<(), Failure> {
     outcome?;
     // The cluster may have recorded a loss during the export.
     check_no_loss(&config, catalog.bucket(), &tenant, range).await
+}
+
+/// Fails if a running cluster has not shipped all selected samples before an end in the past. Without
+/// such an end, a TSDB export ends with the shipped samples.
+async fn check_shipped(
+    config: &Config,
+    catalog: &Catalog,
+    ExportOptions { tenant, start, end, selectors, .. }: &ExportOptions,
+) -> Result<(), Failure> {
+    let Some(end) = end.filter(|end| *end <= catalog.now_ms()) else { return Ok(()) };
+    let range = TimeRange::new(start.map_or(i64::MIN, |ms| ms - 1), end - 1);
+    let ingesters = ingesters(config, catalog.bucket()).await?;
+    if ingesters.is_any_reachable()
+        && ingesters.has_unshipped(catalog, (tenant, range), selectors).await?
+    {
+        return Err("the export would lack samples before --end that have not been shipped; send \
+             POST /api/v1/admin/ship first, or omit them with --bucket-only"
+            .into());
+    }
+    Ok(())
 }
 
 /// Keeps the exported metrics off the list of unused metrics. An export needs only read access to the

@@ -108,6 +108,10 @@ pub(crate) struct ImportFlags {
     /// Import the series of a running Prometheus without the relabeling of any `remote_write` entry.
     #[arg(long, conflicts_with = "remote_write")]
     ignore_remote_write: bool,
+    /// Import the series without the `write_relabel_configs` of the destination tenant. Use this flag
+    /// for an export of Varve, whose series have already passed these rules.
+    #[arg(long)]
+    ignore_tenant_relabeling: bool,
     #[command(flatten)]
     accepted: AcceptedFlags,
     /// Number of concurrent jobs [default: the number of cores, or 2 for a server].
@@ -216,6 +220,9 @@ pub(super) async fn run(flags: ImportFlags) -> Result<(), Failure> {
             };
             if uses_published {
                 limits.add(published_limits(bucket, &tenant).await?);
+            }
+            if flags.ignore_tenant_relabeling {
+                limits.write_relabel_configs.clear();
             }
             Ok(limits)
         }
