@@ -9,6 +9,7 @@ use varve_tests::monitor::Monitor;
 use varve_tests::process::wait_for;
 use varve_tests::varve::{Varve, status};
 
+use crate::BINARY;
 use crate::cluster::Cluster;
 use crate::tenants::{
     T0, TIMEOUT, assert_sample_count, count, has_read_all_sources, tenants, write,
@@ -171,7 +172,7 @@ fn recovery_after_a_clean_shutdown_records_no_loss() {
     cluster.all[0].ship();
     let assert_backup_succeeds = || {
         let args = ["backup", "backup", "--ship", "--keep-last=1", "--bucket-url=./bucket"];
-        let output = Command::new(crate::BINARY).args(args).current_dir(dir.path()).output();
+        let output = Command::new(BINARY).args(args).current_dir(dir.path()).output();
         let output = output.expect("run varve");
         let is_pruned = String::from_utf8_lossy(&output.stdout).contains("kept 1 snapshots");
         assert!(output.status.success() && is_pruned, "{output:?}");

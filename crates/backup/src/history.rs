@@ -22,8 +22,8 @@ use crate::restore_record::RestoreRecord;
 use crate::{Backup, BucketUse, Coverage, Result, Roles, SnapshotInfo};
 
 /// The advice of each refusal.
-const START_ANEW: &str =
-    "to start anew, back up to another bucket, prefix or directory, which keeps these snapshots";
+const NEW_LOCATION: &str =
+    "to start a new backup, use another bucket, prefix or directory, which keeps these snapshots";
 
 /// A recent version of a tenant's catalog in the bucket.
 pub(crate) struct TenantCatalog<'a> {
@@ -350,7 +350,7 @@ impl<'a> Succession<'a> {
         let [start, end] = [period.range.start.saturating_add(1), period.range.end]
             .map(|ms| CivilTime::from_unix(ms.div_euclid(1000)));
         let text = format!(
-            "bucket {} has lost history that snapshot {snapshot} in {} has, including samples of tenant {tenant} from {start}Z to {end}Z; check the bucket's URL, or restore the bucket; {START_ANEW}; to accept the loss and keep these snapshots, run the backup once with --skip-damaged-blocks",
+            "bucket {} has lost history that snapshot {snapshot} in {} has, including samples of tenant {tenant} from {start}Z to {end}Z; check the bucket's URL, or restore the bucket; {NEW_LOCATION}; to accept the loss and keep these snapshots, run the backup once with --skip-damaged-blocks",
             self.source.bucket().url(),
             self.backup.url()
         );
@@ -359,7 +359,7 @@ impl<'a> Succession<'a> {
 
     fn other_cluster(&self, origin: &Origin) -> Error {
         let text = format!(
-            "{} has the snapshots of another cluster, whose bucket is {}; check the bucket's URL; {START_ANEW}",
+            "{} has the snapshots of another cluster, whose bucket is {}; check the bucket's URL; {NEW_LOCATION}",
             self.backup.url(),
             origin.bucket
         );

@@ -36,7 +36,7 @@ impl Origin {
     }
 }
 
-/// Returns those of `snapshots` that have an origin, each with its origin.
+/// Returns the `snapshots` that have an origin, each with its origin.
 pub(crate) fn with_origins(
     snapshots: &[SnapshotInfo],
 ) -> impl DoubleEndedIterator<Item = (&SnapshotInfo, &Origin)> {

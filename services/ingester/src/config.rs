@@ -49,7 +49,7 @@ pub struct Config {
     pub upload_concurrency: usize,
     /// Maximum number of series reads served concurrently. Further reads wait, and tenants take
     /// turns. Each read may occupy two threads and buffer a few response frames until the querier has
-    /// received the response. Lookups, such as those of labels, have a separate limit of the same size.
+    /// received the response. Lookups, such as label lookups, have a separate limit of the same size.
     pub select_concurrency: usize,
     /// Maximum memory for the series that in-flight reads have selected: up to 16 bytes per series,
     /// and up to 512 KiB per partition for their samples. A read that would exceed it fails with 503,

@@ -428,7 +428,7 @@ fn schedule_survives_an_upgrade_and_damage_but_not_an_emptied_bucket() {
     delete_dir(&varve.data_dir());
     varve.start();
     write(&varve, "m", SystemClock.now_ms());
-    assert_contains(&run(scheduled).expect_err("the history is lost"), "to start anew");
+    assert_contains(&run(scheduled).expect_err("the history is lost"), "to start a new backup");
     assert!(!path.join("t/blocks").exists(), "the refused backup has shipped");
     run("backup --ship --skip-damaged-blocks").expect("accept the loss");
     assert_contains(&run(scheduled).expect("continue the schedule"), "kept 2 snapshots");
@@ -471,7 +471,7 @@ fn original_keeps_the_backup_that_a_clone_or_a_copy_has_used() {
     let [first, second] = [0, 1].map(|at| snapshot_id(&outputs[at]));
     let scheduled = "backup backup --keep-last 1";
 
-    // The clone of a stopped cluster cannot be told from its replacement.
+    // The clone of a stopped cluster looks like its replacement.
     date_probe_back(&dir.join("clone"));
     run("clone", "restore backup").expect("restore a clone");
     run("clone", scheduled).expect("back up the clone");

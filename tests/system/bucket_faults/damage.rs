@@ -2,9 +2,8 @@
 
 use std::collections::HashSet;
 use std::fs;
-use std::process::Command;
 
-use varve_testkit::{Fault, SERVING_ROLES};
+use varve_testkit::{Fault, SERVING_ROLES, dependency};
 use varve_tests::files::copy_dir;
 use varve_tests::process::wait_for;
 use varve_tests::varve::{NO_ROLLUPS, NO_WEEKS, Varve};
@@ -141,6 +140,7 @@ fn damaged_cluster_table_and_retention_settings_stop_no_work() {
 
 #[test]
 fn catalog_without_its_leaves_is_reported_until_it_is_rebuilt() {
+    let Some(bash) = dependency::BASH.require() else { return };
     let dir = temp_dir();
     let (bucket, path) = local_bucket(dir.path());
     let config = format!("{RELEASE_SOON}{bucket}");
@@ -159,7 +159,7 @@ fn catalog_without_its_leaves_is_reported_until_it_is_rebuilt() {
     let status = varve.cluster(&["status"]).expect("read the status");
     let remedy = status.lines().find_map(|line| line.split_once("run on a node: varve "));
     let command = format!("\"$0\" {}", remedy.expect("the status has a command").1);
-    let output = Command::new("sh").args(["-c", &command, BINARY]).current_dir(dir.path()).output();
+    let output = bash.command().args(["-c", &command, BINARY]).current_dir(dir.path()).output();
     assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{command}: {output:?}");
     wait_for("the problem ends", TIMEOUT, || {
         varve.cluster(&["status"]).ok().filter(|status| !status.contains("is damaged"))

@@ -57,7 +57,7 @@ impl Schedule {
                 backup.prune(keep, Some(&source.bucket().address())).await.unwrap();
             }
             Err(error) => {
-                assert!(error.to_string().contains("to start anew"), "{error}");
+                assert!(error.to_string().contains("to start a new backup"), "{error}");
                 assert_eq!(self.objects().await, before, "a refused backup has written");
             }
         }
