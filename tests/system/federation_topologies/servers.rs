@@ -224,7 +224,8 @@ fn damage_blocks(varve: &mut Varve, topology: &Topology, at: usize) {
     varve.start();
     wait_for("the blocks are quarantined", TIMEOUT, || {
         let response = read_all(varve, topology, TENANTS[0]);
-        (response.json()["data"]["result"] == json!([])).then_some(())
+        let is_empty = response.json()["data"]["result"] == json!([]);
+        (is_empty && response.coverage()["unreadable"] != true).then_some(())
     });
 }
 
