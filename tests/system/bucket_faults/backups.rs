@@ -199,7 +199,12 @@ fn surviving_ingester_ships_again_into_a_restored_bucket() {
     delete_dir(&path.join(TENANT));
     shell(dir, "varve restore backup --config-file varve.yaml").expect("restore");
     varve.start();
-    assert_eq!(count_and_warnings(&varve, "m").0, 30);
+    // The ingester compares its shipments with the catalog just after it has opened its replica.
+    wait_for("the ingester's samples are readable", TIMEOUT, || {
+        let (count, warnings) = count_and_warnings(&varve, "m");
+        assert!(count == 30 || warnings.contains("may be missing"), "{count} {warnings}");
+        (count == 30).then_some(())
+    });
     varve.terminate();
     varve.set_config(&format!("{RELEASE_SOON}{bucket}"));
     varve.start();
