@@ -227,6 +227,27 @@ fn dashboard_evaluates_only_unshipped_steps_and_exports_metrics() {
 }
 
 #[test]
+fn overlapping_parts_of_several_tenants_are_cached() {
+    let client = Client::new("anonymous|other", Duration::from_secs(60));
+    let servers = Servers { client, ..Servers::start() };
+    servers.write_counter("jobs_total", "a", 0..DAY);
+    servers.varve.ship();
+    servers.write_counter("jobs_total", "a", DAY..DAY + 120);
+    let refresh = |start| {
+        let (first, last) = (seconds(start), seconds(start + DAY + 60));
+        let query = "sum(rate(jobs_total{id='a'}[5m])) / sum(rate(jobs_total[2h]))";
+        let params = [("query", query), ("start", &first), ("end", &last), ("step", "10m")];
+        let url = servers.varve.url("/api/v1/query_range");
+        let response = servers.client.get(&url, &params);
+        assert_eq!(response.status, 200, "{}", response.body);
+        assert_eq!(response.json(), servers.client.get_uncached(&url, &params).json());
+        cached_steps(&response)
+    };
+    // Both parts have cached steps.
+    assert_eq!([0, 0, 10].map(refresh), [0, 2 * 145, 2 * 144]);
+}
+
+#[test]
 fn annotations_follow_a_sliding_range() {
     const LENGTH: i64 = 3 * DAY;
     const QUANTILE: &str = "histogram_quantile(0.9, latency_bucket)";

@@ -7,6 +7,7 @@
 use std::future::poll_fn;
 use std::ops::Range;
 use std::pin::pin;
+use std::slice;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::Poll;
@@ -19,7 +20,7 @@ use varve_model::rollup::Resolution;
 use varve_model::{Error, ErrorKind, Matcher};
 
 use crate::ast::Expr;
-use crate::eval::{Environment, Workers, shard};
+use crate::eval::{Environment, Root, Workers, shard};
 use crate::explain::PlanNode;
 use crate::parse;
 use crate::part::{self, Part, SyntaxTree};
@@ -29,7 +30,7 @@ use crate::value::{QueryOutput, ReadEstimate};
 
 /// Version of the encodings of shards and parts, of the kinds of their errors, and of the plan's
 /// node numbering. Increase it when one of them changes.
-const PROTOCOL_VERSION: u32 = 7;
+const PROTOCOL_VERSION: u32 = 8;
 
 /// Returns whether an error is caused by the query and its series, and not by a limit or a failure.
 pub fn is_query_error(error: &Error) -> bool {
@@ -318,7 +319,8 @@ impl Engine {
         budget: Arc<dyn MemoryBudget>,
         cancel: Cancel,
     ) -> Result<QueryOutput, Error> {
-        self.evaluate(query, (source, None), budget, cancel).await
+        let outputs = self.run_together(slice::from_ref(query), (source, None), budget, cancel);
+        Ok(outputs.await?.swap_remove(0))
     }
 
     /// Evaluates a query like [`Self::run`], and divides it into shards if `sharder` finds it large.
@@ -335,7 +337,8 @@ impl Engine {
         budget: Arc<dyn MemoryBudget>,
         cancel: Cancel,
     ) -> Result<QueryOutput, Error> {
-        self.evaluate(query, (source, Some(sharder)), budget, cancel).await
+        let (queries, sharder) = (slice::from_ref(query), Some(sharder));
+        Ok(self.run_together(queries, (source, sharder), budget, cancel).await?.swap_remove(0))
     }
 
     /// Evaluates the request of a [`ShardTask`](crate::source::ShardTask), without sharding it
@@ -353,44 +356,68 @@ impl Engine {
     ) -> Result<ShardOutput, Error> {
         cancel.check()?;
         let mut request = &request[..];
-        let query = shard::decode_query(&self.options, &mut request)?;
-        let (expr, options) = (self.parse(&query)?, self.options_of(&query));
-        let env = self.environment(&options, &query, (source, budget, cancel));
-        let data = env.cancel.guard(Box::pin(shard::run(&env, (&query, &expr), request))).await?;
+        let mut queries = shard::decode_queries(&self.options, &mut request)?;
+        self.parse_parts(&mut queries);
+        let (exprs, options) = (self.parse_all(&queries)?, self.options_of(&queries[0]));
+        let env = self.environment(&options, &queries[0], (source, budget, cancel));
+        let roots =
+            Root::plan_all(&options, queries.into_iter().zip(exprs.iter().map(Arc::as_ref)))?;
+        let data = env.cancel.guard(Box::pin(shard::run(&env, &roots, request))).await?;
         let reserved = Reservation::new(&env.budget, data.len())?;
         Ok(ShardOutput { data: data.into_boxed_slice().into(), reserved })
     }
 
-    async fn evaluate(
+    /// Evaluates the parts that one member has of a divided query, or a single query. Overlapping
+    /// selectors share their reads and shards, even if they belong to different parts.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`Self::run_sharded`]. The error of one part fails all parts.
+    pub async fn run_together(
         &self,
-        query: &Query,
+        queries: &[Query],
         (source, sharder): (Arc<dyn SeriesSource>, Option<Arc<dyn Sharder>>),
         budget: Arc<dyn MemoryBudget>,
         cancel: Cancel,
-    ) -> Result<QueryOutput, Error> {
+    ) -> Result<Vec<QueryOutput>, Error> {
         cancel.check()?;
-        let (expr, options) = (self.parse(query)?, self.options_of(query));
+        let Some(first) = queries.first() else { return Ok(Vec::new()) };
+        let (exprs, options) = (self.parse_all(queries)?, self.options_of(first));
         // The API does not limit the number of steps of a part, and the statistics count each step.
-        let steps = query.part.as_ref().map_or(0, |_| query.steps());
+        let parts = queries.iter().filter(|query| query.part.is_some());
+        let steps = parts.map(Query::steps).fold(0, usize::saturating_add);
         let _stats_guard = Reservation::new(&budget, steps.saturating_mul(2 * size_of::<u64>()))?;
         let resources = (source, budget, cancel);
-        let run = async |query: &Query| {
-            let env = self.environment(&options, query, resources.clone());
-            env.cancel.guard(Box::pin(crate::eval::run(&env, query, &expr, sharder.clone()))).await
+        let run = async |queries: Vec<Query>| {
+            let env = self.environment(&options, &queries[0], resources.clone());
+            let roots =
+                Root::plan_all(&options, queries.into_iter().zip(exprs.iter().map(Arc::as_ref)))?;
+            env.cancel.guard(Box::pin(crate::eval::run(&env, &roots, sharder.clone()))).await
         };
-        let result = run(query).await;
-        match (result, query.part.as_ref().filter(|part| part.result_labels.is_some())) {
-            (Ok(mut output), Some(part)) => {
-                part.add_result_labels(&mut output.value);
-                Ok(output)
+        // All parts read from one source, so they add their labels in the same way.
+        if queries
+            .iter()
+            .all(|query| query.part.as_ref().is_some_and(|p| p.result_labels.is_some()))
+        {
+            let has_labels = first.part.as_ref().is_some_and(|part| !part.labels.is_empty());
+            match run(queries.to_vec()).await {
+                Ok(mut outputs) => {
+                    let parts = queries.iter().flat_map(|query| &query.part);
+                    parts
+                        .zip(&mut outputs)
+                        .for_each(|(part, one)| part.add_result_labels(&mut one.value));
+                    return Ok(outputs);
+                }
+                // A stored series has one of the labels, or the error message lacks them.
+                Err(error) if is_query_error(&error) && has_labels => {}
+                Err(error) => return Err(error),
             }
-            // A stored series has one of the labels, or the error message lacks them.
-            (Err(error), Some(part)) if is_query_error(&error) && !part.labels.is_empty() => {
-                let part = Some(Part { result_labels: None, ..part.clone() });
-                run(&Query { part, ..query.clone() }).await
-            }
-            (result, _) => result,
         }
+        let mut queries = queries.to_vec();
+        queries
+            .iter_mut()
+            .flat_map(|query| &mut query.part)
+            .for_each(|part| part.result_labels = None);
+        run(queries).await
     }
 
     fn environment<'a>(
@@ -413,6 +440,24 @@ impl Engine {
             Some(Part { syntax: SyntaxTree(Some(expr)), .. }) => Ok(Arc::clone(expr)),
             Some(part) => part::extract(&whole()?, part.span),
             None => Ok(Arc::new(whole()?)),
+        }
+    }
+
+    fn parse_all(&self, queries: &[Query]) -> Result<Vec<Arc<Expr>>, Error> {
+        queries.iter().map(|query| self.parse(query)).collect()
+    }
+
+    /// Parses the common text of received parts once, so that [`Self::parse`] need not repeat that
+    /// work. An invalid part remains unchanged.
+    pub fn parse_parts(&self, parts: &mut [Query]) {
+        let mut whole = None;
+        for Query { text, part, .. } in parts {
+            if let Some(Part { span, syntax: SyntaxTree(syntax @ None), .. }) = part
+                && let Ok(whole) =
+                    whole.get_or_insert_with(|| parse::parse_expr(text, &self.options.parse))
+            {
+                *syntax = part::extract(whole, *span).ok();
+            }
         }
     }
 

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::StreamExt;
 use varve_federation::{ExecuteReport, ExecuteResponse};
 use varve_model::{Error, TenantId};
 use varve_promql::engine::Query;
-use varve_promql::source::MemoryBudget;
+use varve_promql::source::{Delegate, MemoryBudget};
 use varve_query::Coverage;
 use varve_service::{ClusterOptions, QueryResponse};
 
@@ -29,12 +30,14 @@ impl Service {
         let work = async {
             let _permit = self.acquire_permit(&tenant).await?;
             let evaluation = Evaluation::until(started + limit);
-            let local = sources.local(self, &evaluation).for_parts(&parts);
+            let local = sources.local(self, &evaluation);
             let run = async move {
                 let budget: Arc<dyn MemoryBudget> = local.session.budget();
                 let mut response = ExecuteResponse::new(&budget)?;
+                let mut outputs = local.evaluate(parts.clone());
                 for part in &parts {
-                    response.push(part, local.run(part).await)?;
+                    let Some(output) = outputs.next().await else { break };
+                    response.push(part, output)?;
                 }
                 response.finish(&report(local.session.coverage()))
             };

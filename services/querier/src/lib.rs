@@ -5,7 +5,8 @@
 //! ```
 //!
 //! A query over several tenants or clusters is divided into parts (`sources.rs`). The parts for this
-//! cluster are cached and sharded like any other query (`local.rs`).
+//! cluster are cached and sharded like any other query (`local.rs`), and together if their
+//! selectors overlap (`parts.rs`).
 //!
 //! The querier stores only the selectors of its queries, in the bucket (`last_queried/`). They show
 //! which metrics are unused (`unused/`).
@@ -32,6 +33,7 @@ mod metrics;
 mod parts;
 mod querier;
 mod query_log;
+mod rounds;
 mod run;
 mod service;
 mod sources;

@@ -53,7 +53,6 @@ impl Source {
             cache: service.cache.clone().filter(|_| may_cache),
             session: Arc::clone(&self.session),
             series: self.shared.clone().unwrap_or_else(|| self.session.source_for(Vec::new())),
-            common_matchers: Vec::new(),
             cancel: evaluation.cancel.clone(),
             deadline: evaluation.deadline,
             tenant_slots: Arc::clone(&evaluation.tenant_slots),

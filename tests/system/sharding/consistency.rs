@@ -21,9 +21,11 @@ fn aggregations_over_one_selector_agree_during_writes() {
         ("anonymous", "sum(load) - count(load)", 4),
         ("anonymous", "sum(load * 2) - scalar(count(load > 0)) - count(load)", 4),
         ("anonymous", "count(load) - scalar(count_values('v', load))", 0),
-        ("anonymous|other", "sum(load) - count(load)", 0),
+        ("anonymous|other", "sum(load) - count(load)", 8),
         ("anonymous", "sum(load{team!='c'}) - sum(count_over_time(load[2h]))", 4),
-        ("anonymous|other", "sum(load{team!='c'}) - sum(count_over_time(load[1h]))", 0),
+        ("anonymous|other", "sum(load{team!='c'}) - sum(count_over_time(load[1h]))", 8),
+        ("anonymous|other", "sum(load{team!='c'}) - sum(count_over_time(load[2d]))", 8),
+        ("anonymous|other", "sum(load) - last_over_time(count(load)[2h:100s])", 8),
     ];
     let responses = std::thread::scope(|scope| {
         scope.spawn(|| {

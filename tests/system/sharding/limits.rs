@@ -1,11 +1,13 @@
 //! Tests the choice of the number of shards, and that limits apply to the whole query.
 
 use varve_testkit::SERVING_ROLES;
+use varve_tests::client::Client;
 use varve_tests::http;
 use varve_tests::varve::Varve;
 
 use super::{TIME, query, value_and_shards, write_load};
 use crate::BINARY;
+use crate::tenants::TIMEOUT;
 
 #[test]
 fn only_large_queries_are_sharded_and_they_fit_the_memory_limit() {
@@ -28,6 +30,17 @@ fn only_large_queries_are_sharded_and_they_fit_the_memory_limit() {
         let unsharded = query(&varve, "quantile(0.5, load)", &[]);
         assert!(unsharded.body.contains("max_memory_per_query"), "{storage}: {}", unsharded.body);
         varve.ship();
+    }
+    // The parts of the second query fit the limit only with separate reads.
+    for text in [
+        "count(load) - count(load{team='a'})",
+        "count(load) - count(load and on (__tenant_id__, team) load{id='0'})",
+    ] {
+        let params = [("query", text), ("time", &TIME.to_string())];
+        let response =
+            Client::new("anonymous|other", TIMEOUT).get(&varve.url("/api/v1/query"), &params);
+        let (count, shards) = value_and_shards(&response);
+        assert!(count == 7_500 && shards >= 8, "{text}: {count} series in {shards} shards");
     }
 }
 

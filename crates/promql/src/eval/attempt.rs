@@ -1,4 +1,4 @@
-//! Runs a plan, and restarts it with a more cautious strategy if the data requires one.
+//! Runs the roots of an evaluation, and restarts them with a more cautious strategy if the data requires one.
 //!
 //! The first attempt assumes the common case: label sets stay distinct, and partial results can be
 //! merged exactly. An operator that finds otherwise aborts the attempt with a [`Restart`].
@@ -9,12 +9,11 @@ use varve_model::{Error, ErrorKind};
 
 use super::context::{Context, Environment};
 use super::delegated::{self, Delegation};
+use super::root::{NodeKey, Root};
 use super::shard::{Coordinator, Days};
 use super::shared_reads::{SharedReads, Sharing};
 use super::{prefetch, result};
-use crate::ast::Expr;
-use crate::engine::Query;
-use crate::plan::{NodeId, Plan};
+use crate::plan::NodeId;
 use crate::source::Sharder;
 use crate::value::QueryValue;
 
@@ -58,20 +57,22 @@ pub(crate) enum Restart {
     WithExactCounts,
 }
 
-/// Evaluates a query. Also returns the context, which holds its annotations and statistics.
+/// Returns the value of each root, and the context that holds its annotations and statistics.
 pub(super) async fn evaluate<'a>(
     env: &Environment<'a>,
-    (query, expr, plan): (&Query, &Expr, &Plan),
+    roots: &[Root<'_>],
     mut strategy: Strategy,
-) -> Result<(QueryValue, Context<'a>), Error> {
+) -> Result<Vec<(QueryValue, Context<'a>)>, Error> {
     let (mut first_error, sharder) = (None, strategy.sharder.clone());
     loop {
-        let ctx = Context::new(env, (query, plan), strategy.buffer_ranges);
-        let error = match attempt(env, &ctx, (query, expr, plan), &strategy).await {
-            Ok(value) => return Ok((value, ctx)),
+        let contexts: Vec<_> =
+            roots.iter().map(|root| Context::new(env, root, strategy.buffer_ranges)).collect();
+        let error = match attempt(env, &contexts, roots, &strategy).await {
+            Ok(values) => return Ok(values.into_iter().zip(contexts).collect()),
             Err(error) => error,
         };
-        match ctx.take_restart() {
+        let ctx = &contexts[0];
+        match contexts.iter().find_map(Context::take_restart) {
             Some(Restart::Buffered) => strategy.buffer_ranges = true,
             Some(Restart::WithLabelHashes) => strategy.hash_labels = true,
             Some(Restart::Unsplit) => strategy.split = false,
@@ -107,39 +108,51 @@ fn is_limit(error: &Error) -> bool {
 
 async fn attempt(
     env: &Environment<'_>,
-    ctx: &Context<'_>,
-    (query, expr, plan): (&Query, &Expr, &Plan),
+    contexts: &[Context<'_>],
+    roots: &[Root<'_>],
     strategy: &Strategy,
-) -> Result<QueryValue, Error> {
-    if !ctx.source.members().is_empty()
+) -> Result<Vec<QueryValue>, Error> {
+    if let ([ctx], [Root { query, expr, plan, .. }]) = (contexts, roots)
+        && !ctx.source.members().is_empty()
         && let Some(value) =
             Box::pin(delegated::evaluate_parts(ctx, (query, expr, plan), &strategy.delegation))
                 .await?
     {
-        return Ok(value);
+        return Ok(vec![value]);
     }
-    let mut leaves = plan.leaves();
-    leaves.retain(|leaf| !delegated::covers(ctx, leaf.node_id));
-    ctx.shared_reads
-        .get_or_init(|| SharedReads::find(ctx.options, leaves, strategy.sharing, false));
+    let is_read = |(root, node_id): NodeKey| !delegated::covers(&contexts[root], node_id);
+    let reads = SharedReads::find(env.options, (roots, is_read), strategy.sharing, false);
+    for ctx in contexts {
+        ctx.shared_reads.get_or_init(|| Arc::clone(&reads));
+    }
     if let Some(sharder) = &strategy.sharder {
         let mut is_small = false;
         if strategy.split
-            && let Some(days) = Days::of(ctx, (query, expr, plan), sharder)
+            && let Some(days) = Days::of(env.options, roots, sharder)
         {
-            let leaves = plan.leaves().into_iter();
-            let requests =
-                leaves.flat_map(|leaf| ctx.requests(leaf.node_id, leaf.selection)).collect();
+            let mut requests = Vec::new();
+            for (ctx, root) in contexts.iter().zip(roots) {
+                for leaf in root.plan.leaves() {
+                    requests.extend(ctx.requests(leaf.node_id, leaf.selection));
+                }
+            }
             let shards = sharder.plan(requests).await?;
             is_small = shards.is_none();
             if let Some(split) = shards.and_then(|shards| days.split(shards)) {
-                return split.evaluate(env, ctx).await;
+                return split.evaluate(env, contexts).await;
             }
         }
         if !is_small {
-            Coordinator::install(ctx, (query, plan), sharder, strategy.hash_labels).await?;
+            Coordinator::install(contexts, roots, sharder, strategy.hash_labels).await?;
         }
     }
-    prefetch::start(ctx, plan);
-    result::value(ctx, query, plan).await
+    let (mut values, mut guards) = (Vec::<QueryValue>::new(), Vec::new());
+    for (ctx, Root { query, plan, .. }) in contexts.iter().zip(roots) {
+        if let Some(previous) = values.last() {
+            guards.push(ctx.reserve(previous.memory(), 0)?);
+        }
+        prefetch::start(ctx, plan);
+        values.push(result::value(ctx, query, plan).await?);
+    }
+    Ok(values)
 }

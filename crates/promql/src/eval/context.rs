@@ -15,6 +15,7 @@ use super::common::{CommonResults, SideEffects};
 use super::delegated::PartResults;
 use super::memory::MemoryAccounts;
 use super::profile::NodeProfile;
+use super::root::{NodeKey, Root};
 use super::row::{Batch, Row};
 use super::sample_stats::{Counts, SampleStats};
 use super::shard::{Coordinator, Shard};
@@ -22,7 +23,7 @@ use super::shared_reads::{SharedRead, SharedReads};
 use super::workers::Workers;
 use crate::annotations::{APPROXIMATED, Annotation, Annotations};
 use crate::classic::{self, Conversion};
-use crate::engine::{Cancel, EngineOptions, Query, ReadLimits};
+use crate::engine::{Cancel, EngineOptions, ReadLimits};
 use crate::explain::Cost;
 use crate::plan::{CommonId, NodeId, Occurrence, Plan, ScopeId};
 use crate::source::{
@@ -47,6 +48,8 @@ pub(crate) struct Context<'a> {
     pub(crate) source: Arc<dyn SeriesSource>,
     pub(crate) memory: Arc<MemoryAccounts>,
     pub(crate) cancel: Cancel,
+    /// The index of the query among the roots of the evaluation.
+    pub(super) root: usize,
     pub(super) common_results: Arc<CommonResults>,
     annotations: Arc<Mutex<Annotations>>,
     /// The results that members have returned, if the query is divided by cluster or tenant.
@@ -67,7 +70,7 @@ pub(crate) struct Context<'a> {
     /// The reason for which the evaluation was aborted, if the query must restart.
     restart: Arc<Mutex<Option<Restart>>>,
     /// The state for dividing aggregations into shards, if the query may be sharded.
-    pub(super) coordinator: Arc<OnceLock<Coordinator>>,
+    pub(super) coordinator: Arc<OnceLock<Arc<Coordinator>>>,
     /// The state of the shard, if this context evaluates one hash range of an aggregation.
     pub(super) shard: Option<&'a Shard<'a>>,
     /// One profile per plan node, if the query enabled `analyze`.
@@ -139,7 +142,7 @@ impl<'a> Context<'a> {
     /// of their output.
     pub(crate) fn new(
         env: &Environment<'a>,
-        (query, plan): (&Query, &Plan),
+        Root { index, query, plan, .. }: &Root<'_>,
         buffer_ranges: bool,
     ) -> Self {
         let Environment { options, workers, source, budget, cancel } = env;
@@ -150,6 +153,7 @@ impl<'a> Context<'a> {
             source: Arc::clone(source),
             memory: MemoryAccounts::new(Arc::clone(budget), &query.text, plan),
             cancel: cancel.clone(),
+            root: *index,
             common_results: Arc::new(CommonResults::new(&common_subexprs.sizes)),
             annotations: Arc::default(),
             parts: Arc::default(),
@@ -203,12 +207,13 @@ impl<'a> Context<'a> {
     }
 
     /// Returns the first of the selectors that share a read with `selector`, and their number.
-    pub(super) fn read_of(&self, selector: NodeId) -> (NodeId, usize) {
-        self.shared_read(selector).map_or((selector, 1), |read| (read.first, read.selectors))
+    pub(super) fn read_of(&self, selector: NodeId) -> (NodeKey, usize) {
+        let own = ((self.root, selector), 1);
+        self.shared_read(selector).map_or(own, |read| (read.first, read.selectors))
     }
 
     fn shared_read(&self, selector: NodeId) -> Option<&SharedRead> {
-        self.shared_reads.get()?.get(selector)
+        self.shared_reads.get()?.get((self.root, selector))
     }
 
     /// Returns an error that aborts the evaluation and makes the query restart. If there are several

@@ -15,7 +15,7 @@ const MAX_QUOTED_CHARS: usize = 200;
 /// the query's memory budget.
 pub(crate) struct MemoryAccounts {
     budget: Arc<dyn MemoryBudget>,
-    text: String,
+    text: Arc<str>,
     /// One account per plan node, followed by one for unassigned memory.
     accounts: Vec<Account>,
 }
@@ -36,10 +36,10 @@ impl std::fmt::Debug for MemoryAccounts {
 
 impl MemoryAccounts {
     /// Creates empty accounts for all nodes of `plan`.
-    pub(crate) fn new(budget: Arc<dyn MemoryBudget>, text: &str, plan: &Plan) -> Arc<Self> {
+    pub(crate) fn new(budget: Arc<dyn MemoryBudget>, text: &Arc<str>, plan: &Plan) -> Arc<Self> {
         let all = plan.nodes.iter().map(|node| node.span).chain([plan.root.span]);
         let accounts = all.map(|span| Account { span, ..Account::default() }).collect();
-        Arc::new(Self { budget, text: text.to_owned(), accounts })
+        Arc::new(Self { budget, text: Arc::clone(text), accounts })
     }
 
     /// Returns the account for memory that is not attributed to a plan node.
@@ -90,7 +90,7 @@ impl MemoryAccounts {
         };
         let (bytes, span) = self.accounts.iter().enumerate().map(usage).max_by_key(|(n, _)| *n)?;
         let text = self.text.get(span.start as usize..span.end as usize).unwrap_or_default();
-        let text = if text.is_empty() { &self.text } else { text };
+        let text = if text.is_empty() { &*self.text } else { text };
         let mut quoted: String = text.chars().take(MAX_QUOTED_CHARS).collect();
         if quoted.len() < text.len() {
             quoted.push('…');

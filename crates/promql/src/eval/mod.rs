@@ -34,6 +34,7 @@ mod prefetch;
 mod profile;
 mod range;
 mod result;
+mod root;
 mod row;
 mod sample_stats;
 mod scalar;
@@ -58,6 +59,7 @@ pub(crate) use self::cost::estimate;
 use self::estimates::Estimates;
 use self::explain::PlanExplainer;
 use self::functions::{absent, date as date_functions, histograms, labels, map, sort};
+pub(crate) use self::root::Root;
 use self::row::{Batch, Row};
 use self::select::SampleProperty;
 use self::stream::{BatchStream, collect_batch, merge_duplicates};
@@ -69,39 +71,42 @@ use crate::plan::{Input, Node, Op};
 use crate::source::{SeriesSource, Sharder};
 use crate::value::QueryOutput;
 
-/// Evaluates a parsed query. Large queries are divided into shards if there is a `sharder`.
+/// Returns the output of each root. Large queries are divided into shards if there is a `sharder`.
 pub(crate) async fn run(
     env: &Environment<'_>,
-    query: &Query,
-    expr: &Expr,
+    roots: &[Root<'_>],
     sharder: Option<Arc<dyn Sharder>>,
-) -> Result<QueryOutput, Error> {
-    let plan = crate::plan::plan(env.options, query, expr)?;
-    let fetch = || Estimates::fetch(env.options, (query, expr, &plan), &env.source);
-    let estimates = match &query.part {
-        Some(part) if part.estimates_only => {
-            return Ok(QueryOutput {
-                costs: fetch().await?.costs(&plan),
-                ..QueryOutput::default()
-            });
+) -> Result<Vec<QueryOutput>, Error> {
+    let mut estimates = None;
+    if let [Root { query, expr, plan, .. }] = roots {
+        let fetch = || Estimates::fetch(env.options, (query, expr, plan), &env.source);
+        match &query.part {
+            Some(part) if part.estimates_only => {
+                let costs = fetch().await?.costs(plan);
+                return Ok(vec![QueryOutput { costs, ..QueryOutput::default() }]);
+            }
+            None if query.analyze => estimates = Some(fetch().await?),
+            _ => {}
         }
-        None if query.analyze => Some(fetch().await?),
-        _ => None,
-    };
+    }
     let strategy = Strategy { sharder, split: true, ..Strategy::default() };
-    let (value, ctx) = attempt::evaluate(env, (query, expr, &plan), strategy).await?;
-    let explain =
-        |estimates| PlanExplainer::new((&query.text, &plan), estimates, Some(&ctx)).root();
-    // A step-invariant node has the same position as its input.
-    let nodes = plan.nodes.iter().enumerate().filter(|(_, node)| node.operator != "once");
-    let costs = nodes.filter_map(|(id, node)| Some((node.span, ctx.cost(id)?)));
-    Ok(QueryOutput {
-        value,
-        plan: estimates.as_ref().map(explain),
-        costs: if query.part.is_some() { costs.collect() } else { Vec::new() },
-        annotations: ctx.take_annotations(),
-        stats: ctx.stats(&plan),
-    })
+    let results = attempt::evaluate(env, roots, strategy).await?;
+    let mut outputs = Vec::with_capacity(roots.len());
+    for (Root { query, plan, .. }, (value, ctx)) in roots.iter().zip(results) {
+        let explain =
+            |estimates| PlanExplainer::new((&query.text, plan), estimates, Some(&ctx)).root();
+        // A step-invariant node has the same position as its input.
+        let nodes = plan.nodes.iter().enumerate().filter(|(_, node)| node.operator != "once");
+        let costs = nodes.filter_map(|(id, node)| Some((node.span, ctx.cost(id)?)));
+        outputs.push(QueryOutput {
+            value,
+            plan: estimates.as_ref().map(explain),
+            costs: if query.part.is_some() { costs.collect() } else { Vec::new() },
+            annotations: ctx.take_annotations(),
+            stats: ctx.stats(plan),
+        });
+    }
+    Ok(outputs)
 }
 
 /// Plans a parsed query and estimates the cost of each plan node.

@@ -11,7 +11,8 @@ const MAX_PREFETCHED: usize = 3;
 
 /// Starts prefetching for the selectors that do not share the read of the first one.
 pub(crate) fn start(ctx: &Context<'_>, plan: &Plan) {
-    let may_shard = |node_id| ctx.coordinator.get().is_some_and(|c| c.may_shard(node_id));
+    let may_shard =
+        |node_id| ctx.coordinator.get().is_some_and(|c| c.may_shard((ctx.root, node_id)));
     let is_read = |node_id| !may_shard(node_id) && !super::delegated::covers(ctx, node_id);
     let mut seen = HashSet::new();
     let leaves = plan.leaves().into_iter().filter(|leaf| is_read(leaf.node_id));

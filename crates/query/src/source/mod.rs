@@ -12,7 +12,7 @@ use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use parking_lot::{Mutex, MutexGuard};
 use varve_model::{Error, ErrorKind};
 use varve_promql::source::{
-    Estimate, MemoryBudget, Overlap, SelectRequest, Selection, SeriesBatch, SeriesSource,
+    Estimate, MemoryBudget, SelectRequest, Selection, SeriesBatch, SeriesSource,
 };
 use varve_runtime::trace;
 
@@ -41,8 +41,7 @@ impl Session {
     pub fn source_for(self: &Arc<Self>, selections: Vec<Selection>) -> Arc<SessionSource> {
         let cross_query = Mutex::new(SharedRead::of(selections));
         let (session, probes) = (Arc::clone(self), Probes::new(self));
-        let (pending, overlaps) = Default::default();
-        Arc::new(SessionSource { session, pending, overlaps, cross_query, probes })
+        Arc::new(SessionSource { session, pending: Mutex::default(), cross_query, probes })
     }
 }
 
@@ -51,8 +50,6 @@ pub struct SessionSource {
     pub(crate) session: Arc<Session>,
     /// Reads that several selectors share, or that were prefetched for a later selector.
     pending: Mutex<Vec<PendingRead>>,
-    /// The overlaps of several queries, which take precedence over the overlap of a request.
-    overlaps: Mutex<Vec<Overlap>>,
     /// Reads that several queries share to save work.
     cross_query: Mutex<Vec<SharedRead>>,
     probes: Probes,
@@ -66,39 +63,23 @@ fn selections_of(request: &SelectRequest) -> Arc<[Selection]> {
     }
 }
 
+/// Returns the request with the overlap whose read serves it.
+fn resolved(mut request: SelectRequest) -> SelectRequest {
+    if let Some(overlap) = &mut request.overlap
+        && !overlap.selections.contains(&request.selection)
+    {
+        // An outer source has replaced the selection, so only equal selects can share its read.
+        overlap.selections = vec![request.selection.clone(); overlap.selections.len()].into();
+    }
+    request
+}
+
 impl SessionSource {
-    /// Makes one read serve all selects that a selection of `overlap` contains, whichever query makes
-    /// them.
-    pub fn share(&self, overlap: Overlap) {
-        self.overlaps.lock().push(overlap);
-    }
-
-    /// Releases the memory of the reads that are kept for later selects.
-    pub fn discard_reads(&self) {
-        self.pending.lock().clear();
-    }
-
     /// Returns the pending reads, after releasing the reads of evaluations that have ended.
     fn pending(&self) -> MutexGuard<'_, Vec<PendingRead>> {
         let mut pending = self.pending.lock();
         pending.retain(|read| !read.is_abandoned());
         pending
-    }
-
-    /// Returns the request with the overlap whose read serves it.
-    fn resolved(&self, mut request: SelectRequest) -> SelectRequest {
-        let selection = &request.selection;
-        let contains =
-            |overlap: &&Overlap| overlap.selections.iter().any(|s| s.contains(selection));
-        if let Some(overlap) = self.overlaps.lock().iter().find(contains) {
-            request.overlap = Some(overlap.clone());
-        } else if let Some(overlap) = &mut request.overlap
-            && !overlap.selections.contains(selection)
-        {
-            // An outer source has replaced the selection, so only equal selects can share its read.
-            overlap.selections = vec![selection.clone(); overlap.selections.len()].into();
-        }
-        request
     }
 
     /// Returns a new read for `request` and the selects that overlap it. It uses the result of a read
@@ -156,7 +137,7 @@ impl SessionSource {
 
 impl SeriesSource for SessionSource {
     fn select(&self, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, Error>> {
-        let request = self.resolved(request);
+        let request = resolved(request);
         let (gathered, session) = (self.gathered(&request), Arc::clone(&self.session));
         let read = async move {
             let SelectRequest { selection, budget, reads, .. } = request;
@@ -178,7 +159,7 @@ impl SeriesSource for SessionSource {
     }
 
     fn prefetch(&self, request: SelectRequest) {
-        let request = self.resolved(request);
+        let request = resolved(request);
         let selections = selections_of(&request);
         if self.cross_query.lock().iter().any(|read| read.serves(&selections)) {
             return;

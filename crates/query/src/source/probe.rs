@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use varve_model::{Error, ErrorKind, Matcher};
 use varve_promql::source::SelectRequest;
 
-use super::{PendingRead, ReadResult, SessionSource, selections_of};
+use super::{PendingRead, ReadResult, SessionSource, resolved, selections_of};
 use crate::Session;
 use crate::budget::Cap;
 
@@ -52,7 +52,7 @@ impl SessionSource {
         self.session.pin().await?;
         let ingesters = self.session.leaders().await?.len().max(1) as u64;
         let (cap, max_series) = (Cap::new(limit), (limit / SERIES_BYTES / ingesters).max(1));
-        let requests: Vec<_> = requests.iter().map(|one| self.resolved(one.clone())).collect();
+        let requests: Vec<_> = requests.iter().cloned().map(resolved).collect();
         let reads: Vec<_> =
             requests.iter().map(|one| self.start_probe(one, &cap, max_series)).collect();
         let Err(error) = try_join_all(reads).await else { return Ok(true) };

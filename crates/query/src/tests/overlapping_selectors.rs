@@ -5,18 +5,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+use futures::stream::{self, BoxStream, StreamExt};
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 use varve_model::rollup::Resolution;
-use varve_model::{Labels, Series, TimeRange};
+use varve_model::{Error, Labels, Series, TimeRange};
 use varve_promql::engine::{Cancel, Engine, EngineOptions, Query};
+use varve_promql::source::{
+    Delegate, Estimate, Member, PartOutputs, SelectRequest, Selection, SeriesBatch, SeriesSource,
+    Sharder, SourceLabel,
+};
 use varve_promql::value::{QueryOutput, QueryValue, Value};
+use varve_runtime::config::HumanDuration;
 
 use super::world::World;
 use super::{DAY, HOUR, MINUTE, QUERIES, T0, assert_close, counters, day, numbers};
-use crate::{ShardService, ShardingConfig};
+use crate::{Session, ShardService, ShardingConfig};
 
 /// The time of the queries over the head.
 const NOW: i64 = T0 + HOUR;
@@ -79,25 +86,128 @@ fn changing_world(name: &str) -> (World, Arc<AtomicUsize>) {
     (world, reads)
 }
 
-/// Runs an instant query with the given number of shards, or with probes if it is 0. Also returns the
-/// number of evaluated shards.
-async fn run(world: &World, engine: &Engine, text: &str, shards: usize) -> (QueryOutput, u64) {
-    let config = ShardingConfig { forced_shards: shards, ..ShardingConfig::default() };
-    let service = Arc::new(ShardService::new(config, world.reader.clone(), engine.clone(), 2));
-    let (session, query) = (world.session(), Query::instant(text, NOW));
-    let source = session.source_for(Vec::new());
-    let sharder = service.sharder(&source, Duration::from_secs(600)).unwrap();
-    let output = engine.run_sharded(&query, source, sharder, session.budget(), Cancel::default());
-    (output.await.unwrap_or_else(|e| panic!("{text}: {e}")), session.coverage().shards)
+/// The local tenant of a query, which evaluates all of its parts together.
+#[derive(Clone)]
+struct Tenant {
+    engine: Engine,
+    session: Arc<Session>,
+    source: (Arc<dyn SeriesSource>, Option<Arc<dyn Sharder>>),
+}
+
+impl Tenant {
+    /// Opens a session with the given number of shards, or with probes if it is 0.
+    fn new(world: &World, engine: &Engine, forced_shards: usize) -> Self {
+        let split_interval = HumanDuration::from_secs(600);
+        let config = ShardingConfig { forced_shards, split_interval, ..ShardingConfig::default() };
+        let service = Arc::new(ShardService::new(config, world.reader.clone(), engine.clone(), 2));
+        let session = world.session();
+        let source = session.source_for(Vec::new());
+        let sharder = service.sharder(&source, Duration::from_secs(600));
+        Self { engine: engine.clone(), session, source: (source, sharder) }
+    }
+
+    async fn run(self, queries: Vec<Query>) -> Vec<QueryOutput> {
+        let Self { engine, session, source } = self;
+        let outputs = engine.run_together(&queries, source, session.budget(), Cancel::default());
+        outputs.await.unwrap_or_else(|e| panic!("{}: {e}", queries[0].text))
+    }
+
+    /// Runs a query that is divided between this tenant and a tenant without series.
+    async fn run_divided(self, query: &Query) -> QueryOutput {
+        let member = |value, delegate: Arc<dyn Delegate>| Member {
+            labels: vec![SourceLabel::new("tenant", value)],
+            delegate,
+            guests: None,
+        };
+        let members = vec![member("1", Arc::new(self.clone())), member("2", Arc::new(NoSeries))];
+        let source = (Arc::new(Divided(members)) as _, None);
+        Self { source, ..self }.run(vec![query.clone()]).await.remove(0)
+    }
+}
+
+impl Delegate for Tenant {
+    fn evaluate(&self, parts: Vec<Query>) -> PartOutputs {
+        stream::once(self.clone().run(parts)).flat_map(stream::iter).map(Ok).boxed()
+    }
+}
+
+struct NoSeries;
+
+impl Delegate for NoSeries {
+    fn evaluate(&self, _: Vec<Query>) -> PartOutputs {
+        stream::repeat(Ok(QueryOutput::default())).boxed()
+    }
+}
+
+/// A source whose members evaluate all selectors.
+struct Divided(Vec<Member>);
+
+impl SeriesSource for Divided {
+    fn members(&self) -> &[Member] {
+        &self.0
+    }
+
+    fn select(&self, _: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, Error>> {
+        unreachable!()
+    }
+
+    fn count(&self, _: Selection) -> BoxFuture<'static, Result<u64, Error>> {
+        unreachable!()
+    }
+
+    fn estimate(&self, _: Selection) -> BoxFuture<'static, Result<Estimate, Error>> {
+        unreachable!()
+    }
+}
+
+/// Returns the samples that a result has at [`NOW`].
+fn newest(value: QueryValue) -> Vec<(Labels, Value)> {
+    let last = |Series { labels, floats, .. }| {
+        let at = floats.times.iter().position(|time| *time == NOW)?;
+        Some((labels, Value::Float(floats.values[at])))
+    };
+    match value {
+        QueryValue::Vector(all) => all.into_iter().map(|one| (one.labels, one.value)).collect(),
+        QueryValue::Matrix(all) => all.into_iter().filter_map(last).collect(),
+        other => panic!("{other:?} has no series"),
+    }
 }
 
 #[tokio::test]
 async fn overlapping_selectors_see_the_same_samples_while_the_head_changes() {
-    let operand = (select(MATCHERS), select(SELECTORS), select(OPERATORS));
+    check_generated_queries("changing-head", OPERATORS, |text, _| Query::instant(text, NOW), false)
+        .await;
+}
+
+#[tokio::test]
+async fn overlapping_parts_see_the_same_samples_while_the_head_changes() {
+    const FURTHER_OPERATORS: &[&str] = &[
+        "min by (a, b) (X)",
+        "max by (a, b) (X)",
+        "avg by (a, b) (X)",
+        // The part has other steps than the query.
+        "last_over_time(sum by (a, b) (X)[2m:30s])",
+    ];
+    let query = |text, case| match case % 2 {
+        0 => Query::instant(text, NOW),
+        _ => Query::range(text, NOW - 25 * MINUTE, NOW, 5 * MINUTE),
+    };
+    let operators = [OPERATORS, FURTHER_OPERATORS].concat();
+    check_generated_queries("changing-parts", &operators, query, true).await;
+}
+
+/// Asserts that all operands of generated queries have the same series and values.
+async fn check_generated_queries(
+    name: &str,
+    operators: &[&'static str],
+    query: fn(String, usize) -> Query,
+    is_divided: bool,
+) {
+    let operand = (select(MATCHERS), select(SELECTORS), select(operators.to_vec()));
     let cases = (proptest::collection::vec(operand, 2..5), select(&[0, 2, 4][..]));
     let (mut runner, engine) = (TestRunner::deterministic(), Engine::new(EngineOptions::default()));
-    let ((world, reads), mut sharded) = (changing_world("changing-head"), 0);
-    for _ in 0..200 {
+    let ((world, reads), mut sharded) = (changing_world(name), 0);
+    for case in 0..200 {
         let (operands, shards) = cases.new_tree(&mut runner).unwrap().current();
         let text = |((matchers, _), selector, operator): &(Matchers, &str, &str)| {
             operator.replace('X', &selector.replace('M', matchers))
@@ -105,16 +215,19 @@ async fn overlapping_selectors_see_the_same_samples_while_the_head_changes() {
         let text = union(&operands.iter().map(text).collect::<Vec<_>>());
         world.data.head.lock().clear();
         reads.store(0, Ordering::Relaxed);
-        let (output, shards) = run(&world, &engine, &text, shards).await;
-        sharded += usize::from(shards > 0);
+        let (tenant, query) = (Tenant::new(&world, &engine, shards), query(text.clone(), case));
+        let output = match is_divided {
+            true => tenant.clone().run_divided(&query).await,
+            false => tenant.clone().run(vec![query]).await.remove(0),
+        };
+        sharded += usize::from(tenant.session.coverage().shards > 0);
 
-        let QueryValue::Vector(samples) = output.value else { panic!("{text}") };
         let mut by_series: BTreeMap<_, BTreeMap<usize, Value>> = BTreeMap::new();
         (0..12).for_each(|i| _ = by_series.insert((i % 3, i / 3), BTreeMap::new()));
-        for sample in samples {
-            let number = |name| sample.labels.get(name).parse::<usize>().unwrap();
+        for (labels, value) in newest(output.value) {
+            let number = |name| labels.get(name).parse::<usize>().unwrap();
             let values = by_series.entry((number("a"), number("b"))).or_default();
-            values.insert(number("n"), sample.value.clone());
+            values.insert(number("n"), value);
         }
         for ((a, b), values) in by_series {
             let expected = (0..operands.len()).filter(|n| (operands[*n].0.1)(a, b));
@@ -138,7 +251,9 @@ async fn selector_that_another_one_contains_is_not_fetched() {
         ("sum(x{a='1'}) / sum(x{b='1'})", 0, 2),
     ] {
         let before = reads.load(Ordering::Relaxed);
-        assert_eq!(run(&world, &engine, text, shards).await.1, shards as u64, "{text}");
+        let tenant = Tenant::new(&world, &engine, shards);
+        tenant.clone().run(vec![Query::instant(text, NOW)]).await;
+        assert_eq!(tenant.session.coverage().shards, shards as u64, "{text}");
         assert_eq!(reads.load(Ordering::Relaxed) - before, fetches, "{text}");
     }
 }

@@ -36,6 +36,15 @@ use crate::limits::exceeds;
 /// The divisor that limits the size of one entry to a fraction of the cache's capacity.
 const MAX_ENTRY_DIVISOR: usize = 16;
 
+/// The use that a query makes of its cached result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum EntryUsage {
+    /// Only the steps that the entry lacks are evaluated.
+    Resume,
+    /// All steps are evaluated, and replace the entry.
+    Replace,
+}
+
 /// The results cache of a process.
 pub(crate) struct ResultsCache {
     engine: Engine,
@@ -63,18 +72,19 @@ impl ResultsCache {
     }
 
     /// Returns the result of a query. `evaluate` is called for the steps that are not
-    /// cached, possibly several times.
+    /// cached, possibly several times, or once for all steps if the entry must be replaced.
     ///
     /// If steps come from the cache, the statistics are upper bounds that include these steps.
     pub(crate) async fn get_or_evaluate<F: Future<Output = Result<QueryOutput, Error>>>(
         &self,
         (tenant, session): (&TenantId, &Arc<Session>),
-        query: &Query,
+        (query, usage): (&Query, EntryUsage),
         evaluate: impl Fn(Query) -> F,
     ) -> Result<QueryOutput, Error> {
         let Some(steps) = grid::steps_of(query) else { return evaluate(query.clone()).await };
         let key = key(tenant, query);
-        if let Some(entry) = self.entries.get(&key)
+        if usage == EntryUsage::Resume
+            && let Some(entry) = self.entries.get(&key)
             && let Some(grid) = Grid::of(&self.engine, query)
         {
             match self.resume(session, &grid, (&key, entry.value()), &evaluate).await {

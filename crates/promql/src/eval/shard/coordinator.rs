@@ -16,7 +16,7 @@ use varve_model::{Error, HashRange};
 
 use super::label_check::LabelCheck;
 use super::report::Report;
-use super::{dispatch, encode_query, group, operand};
+use super::{dispatch, encode_queries, group, operand};
 use crate::annotations::Annotations;
 use crate::ast::AggregateOp;
 use crate::codec::{Codec, decode_bytes, encode_bytes, malformed};
@@ -25,10 +25,11 @@ use crate::eval::aggregate::partial;
 use crate::eval::attempt::Restart;
 use crate::eval::collect_vector;
 use crate::eval::context::{Context, locked};
+use crate::eval::root::{NodeKey, Root, Target};
 use crate::eval::row::Batch;
 use crate::eval::sample_stats::Counts;
 use crate::eval::stream::BatchStream;
-use crate::plan::{Flow, Node, NodeId, Plan, Shardable};
+use crate::plan::{Flow, Node, Shardable};
 use crate::source::{
     MAX_SHARD_REQUEST_BYTES, Reservation, SelectRequest, ShardOutput, ShardPlan, ShardTask, Sharder,
 };
@@ -37,20 +38,20 @@ use crate::source::{
 /// planned when they are evaluated, because planning may start a read.
 const PLANNED_IN_ADVANCE: usize = 4;
 
-/// The state that a query needs to shard its aggregations.
+/// The state that the roots of an evaluation need to shard their aggregations.
 pub(crate) struct Coordinator {
     sharder: Arc<dyn Sharder>,
-    /// The start of every request.
-    encoded_query: Vec<u8>,
+    /// The query of each root.
+    queries: Vec<Query>,
     hash_labels: bool,
-    /// The number of steps of each grid of the plan.
-    scope_steps: Vec<usize>,
+    /// The number of steps of each grid, by root.
+    scope_steps: Vec<Vec<usize>>,
     /// The plans that were made in advance, by the plan node of the group's first aggregation.
-    plans: HashMap<NodeId, Option<ShardPlan>>,
+    plans: HashMap<NodeKey, Option<ShardPlan>>,
     /// The selectors that shards may read instead of the coordinator.
-    selectors: HashSet<NodeId>,
+    selectors: HashSet<NodeKey>,
     /// The results of the groups of several plan nodes, by plan node.
-    early_results: Mutex<HashMap<NodeId, EarlyResult>>,
+    early_results: Mutex<HashMap<NodeKey, EarlyResult>>,
 }
 
 /// The result of a plan node that was evaluated before its turn, with its side effects.
@@ -62,67 +63,76 @@ struct EarlyResult {
 }
 
 impl Coordinator {
-    /// Enables sharding in `ctx` if the plan has an aggregation that can be sharded. Evaluates the large
-    /// groups of several plan nodes.
+    /// Enables sharding in `contexts` if a root has an aggregation that can be sharded. Evaluates the
+    /// large groups of several plan nodes.
     pub(crate) async fn install(
-        ctx: &Context<'_>,
-        (query, plan): (&Query, &Plan),
+        contexts: &[Context<'_>],
+        roots: &[Root<'_>],
         sharder: &Arc<dyn Sharder>,
         hash_labels: bool,
     ) -> Result<(), Error> {
-        let groups = group::find(ctx, plan);
-        let first = groups.iter().take(PLANNED_IN_ADVANCE);
-        let pending: Vec<_> = first.map(|group| plan_shards(ctx, sharder, group)).collect();
+        let groups = group::find(contexts, roots);
+        let mut pending = Vec::new();
+        for group in groups.iter().take(PLANNED_IN_ADVANCE) {
+            let own = group.iter().map(|target| &contexts[target.root]);
+            pending.push(plan_shards(own, sharder, group));
+        }
         let plans = try_join_all(pending).await?;
-        let plans: HashMap<_, _> = groups.iter().map(|group| group[0].node.id).zip(plans).collect();
-        let may_be_sharded = groups.iter().filter(|g| plans.get(&g[0].node.id) != Some(&None));
-        let selectors: HashSet<_> = may_be_sharded.flatten().map(|one| one.selector).collect();
+        let plans: HashMap<_, _> = groups.iter().map(|group| group[0].node()).zip(plans).collect();
+        let may_be_sharded = groups.iter().filter(|g| plans.get(&g[0].node()) != Some(&None));
+        let selectors: HashSet<_> = may_be_sharded.flatten().map(Target::selector).collect();
         if selectors.is_empty() {
             return Ok(());
         }
-        let this = ctx.coordinator.get_or_init(|| Self {
+        let steps = |root: &Root<'_>| root.plan.scopes.iter().map(|one| one.grid.steps).collect();
+        let this = Arc::new(Self {
             sharder: Arc::clone(sharder),
-            encoded_query: encode_query(ctx.options, query),
-            hash_labels: hash_labels || plan.converts_histograms,
-            scope_steps: plan.scopes.iter().map(|scope| scope.grid.steps).collect(),
+            queries: roots.iter().map(|root| root.query.clone()).collect(),
+            hash_labels: hash_labels || roots.iter().any(|root| root.plan.converts_histograms),
+            scope_steps: roots.iter().map(steps).collect(),
             plans,
             selectors,
             early_results: Mutex::default(),
         });
+        for ctx in contexts {
+            ctx.coordinator.get_or_init(|| Arc::clone(&this));
+        }
         for group in &groups {
             if group.len() > 1 {
-                this.evaluate_early(ctx, plan, group).await?;
+                let detached =
+                    |one: &Target<'_>| contexts[one.root].detached(&roots[one.root].plan);
+                this.evaluate_early(group.iter().map(detached).collect(), group).await?;
             }
         }
         Ok(())
     }
 
     /// Returns whether shards may read the series of a selector, so that prefetching is useless.
-    pub(crate) fn may_shard(&self, selector: NodeId) -> bool {
+    pub(crate) fn may_shard(&self, selector: NodeKey) -> bool {
         self.selectors.contains(&selector)
     }
 
     /// Evaluates a group unless it is small, and keeps the results.
     async fn evaluate_early(
         &self,
-        ctx: &Context<'_>,
-        plan: &Plan,
-        group: &[Shardable<'_>],
+        contexts: Vec<Context<'_>>,
+        group: &[Target<'_>],
     ) -> Result<(), Error> {
-        let contexts: Vec<_> = group.iter().map(|_| ctx.detached(plan)).collect();
         let batches = self.evaluate(&contexts, group).await?;
         for ((target, own), batch) in group.iter().zip(&contexts).zip(batches) {
             let (annotations, counts) = (own.take_annotations(), own.take_counts());
             let result =
                 EarlyResult { batch, annotations, counts, peak_samples: own.peak_samples() };
-            locked(&self.early_results).insert(target.node.id, result);
+            locked(&self.early_results).insert(target.node(), result);
         }
         Ok(())
     }
 
     /// Takes the early result of a plan node, if any, and adds its side effects to the query.
     fn take_early_result(&self, ctx: &Context<'_>, node: &Node) -> Result<Option<Batch>, Error> {
-        let Some(result) = locked(&self.early_results).remove(&node.id) else { return Ok(None) };
+        let Some(result) = locked(&self.early_results).remove(&(ctx.root, node.id)) else {
+            return Ok(None);
+        };
         let EarlyResult { batch: Batch { rows, guard }, annotations, counts, peak_samples } =
             result;
         annotations.into_iter().for_each(|annotation| ctx.annotate(annotation));
@@ -136,12 +146,12 @@ impl Coordinator {
     async fn evaluate(
         &self,
         contexts: &[Context<'_>],
-        group: &[Shardable<'_>],
+        group: &[Target<'_>],
     ) -> Result<Vec<Batch>, Error> {
         let ctx = &contexts[0];
-        let shards = match self.plans.get(&group[0].node.id) {
+        let shards = match self.plans.get(&group[0].node()) {
             Some(shards) => *shards,
-            None => plan_shards(ctx, &self.sharder, group).await?,
+            None => plan_shards(contexts.iter(), &self.sharder, group).await?,
         };
         let Some(shards) = shards else { return Ok(Vec::new()) };
         match self.run_shards(contexts, group, shards).await {
@@ -158,14 +168,15 @@ impl Coordinator {
     async fn run_shards(
         &self,
         contexts: &[Context<'_>],
-        group: &[Shardable<'_>],
+        group: &[Target<'_>],
         ShardPlan { shards, concurrency, .. }: ShardPlan,
     ) -> Result<Vec<Batch>, Error> {
-        let (ctx, first) = (&contexts[0], &group[0]);
+        let (ctx, first) = (&contexts[0], &group[0].shardable);
         let request = self.request(contexts, group).await?;
         let _request_guard = ctx.reserve(request.len(), 0)?;
         let bits = shards.clamp(1, 1 << HashRange::MAX_BITS).next_power_of_two().ilog2();
-        let selections: Vec<_> = requests(ctx, group).into_iter().map(|r| r.selection).collect();
+        let selections: Vec<_> =
+            requests(contexts.iter(), group).into_iter().map(|r| r.selection).collect();
         let task =
             |range| ShardTask { range, selections: selections.clone(), request: request.clone() };
         let tasks = HashRange::ALL.split(bits).map(task).collect();
@@ -174,7 +185,7 @@ impl Coordinator {
         for (ctx, target) in contexts.iter().zip(group) {
             let (sender, parts) = mpsc::channel(0);
             senders.push(sender);
-            merges.push(self.merge(ctx, target, parts.map(Ok).boxed()));
+            merges.push(self.merge(ctx, &target.shardable, parts.map(Ok).boxed()));
         }
         Ok(try_join(distribute(outputs, senders), try_join_all(merges)).await?.1)
     }
@@ -192,7 +203,7 @@ impl Coordinator {
             Some(aggregation) => partial::merge(ctx, target.node, aggregation, partials).await?,
             None => super::series::merge(ctx, target.node, partials).await?,
         };
-        let has_one_step = self.scope_steps.iter().all(|steps| *steps == 1);
+        let has_one_step = self.scope_steps[ctx.root].iter().all(|steps| *steps == 1);
         labels.verify(ctx, has_one_step && !ctx.options.delayed_name_removal)?;
         Ok(merged)
     }
@@ -201,16 +212,22 @@ impl Coordinator {
     async fn request(
         &self,
         contexts: &[Context<'_>],
-        group: &[Shardable<'_>],
+        group: &[Target<'_>],
     ) -> Result<Bytes, Error> {
-        let mut request = self.encoded_query.clone();
-        let node_ids: Vec<NodeId> = group.iter().map(|target| target.node.id).collect();
-        (node_ids, self.hash_labels).encode(&mut request);
+        let mut roots: Vec<usize> = group.iter().map(|target| target.root).collect();
+        roots.sort_unstable();
+        roots.dedup();
+        let queries: Vec<_> = roots.iter().map(|root| &self.queries[*root]).collect();
+        let mut request = encode_queries(contexts[0].options, &queries);
+        // The shard has only the roots of the group.
+        let in_shard = |(root, id): NodeKey| (roots.partition_point(|other| *other < root), id);
+        let nodes: Vec<NodeKey> = group.iter().map(|target| in_shard(target.node())).collect();
+        (nodes, self.hash_labels).encode(&mut request);
         for (ctx, target) in contexts.iter().zip(group) {
-            for join in &target.joins {
+            for join in &target.shardable.joins {
                 let (_, one) = join.sides();
                 let batch = collect_vector(ctx, one).await?;
-                one.id.encode(&mut request);
+                in_shard((target.root, one.id)).encode(&mut request);
                 encode_bytes(&operand::encode(ctx, join, &batch.rows)?, &mut request);
                 if request.len() > MAX_SHARD_REQUEST_BYTES {
                     return Err(ctx.restart(Restart::Unsharded(None)));
@@ -222,7 +239,7 @@ impl Coordinator {
 
     /// Adds the sample counts of each grid to the query.
     fn count(&self, ctx: &Context<'_>, counts: &[Counts]) -> Result<(), Error> {
-        for (scope, (counts, steps)) in counts.iter().zip(&self.scope_steps).enumerate() {
+        for (scope, (counts, steps)) in counts.iter().zip(&self.scope_steps[ctx.root]).enumerate() {
             match (counts.touched.len(), counts.read.len()) {
                 (0, 0) => {}
                 lengths if lengths == (*steps, *steps) => ctx.count(scope, counts)?,
@@ -277,36 +294,41 @@ async fn distribute(
     Ok(())
 }
 
-fn plan_shards(
-    ctx: &Context<'_>,
+/// Plans the shards of a group. `contexts` has the context of each plan node.
+fn plan_shards<'a>(
+    contexts: impl Iterator<Item = &'a Context<'a>> + Clone,
     sharder: &Arc<dyn Sharder>,
-    group: &[Shardable<'_>],
+    group: &[Target<'_>],
 ) -> BoxFuture<'static, Result<Option<ShardPlan>, Error>> {
     // Shards break ties in label order, but converted series follow all stored series.
-    let breaks_ties = |one: &Shardable<'_>| {
+    let breaks_ties = |Target { shardable: one, .. }: &Target<'_>| {
         one.aggregation.is_some_and(|a| matches!(a.op, AggregateOp::Topk | AggregateOp::Bottomk))
     };
-    if ctx.converts_histograms && group.iter().any(breaks_ties) {
+    if contexts.clone().any(|ctx| ctx.converts_histograms) && group.iter().any(breaks_ties) {
         return std::future::ready(Ok(None)).boxed();
     }
-    sharder.plan(requests(ctx, group))
+    sharder.plan(requests(contexts, group))
 }
 
 /// Returns the storage requests of a group, once for equal matchers and time ranges.
 #[expect(clippy::mutable_key_type, reason = "the hash of a matcher ignores its regex cache")]
-fn requests(ctx: &Context<'_>, group: &[Shardable<'_>]) -> Vec<SelectRequest> {
+fn requests<'a>(
+    contexts: impl Iterator<Item = &'a Context<'a>>,
+    group: &[Target<'_>],
+) -> Vec<SelectRequest> {
     let mut seen = HashSet::new();
-    let distinct = group.iter().filter(|Shardable { selection, .. }| {
+    let all = contexts.zip(group.iter().map(|target| &target.shardable));
+    let distinct = all.filter(|(_, Shardable { selection, .. })| {
         seen.insert((&selection.matchers, selection.range.start, selection.range.end))
     });
-    distinct.flat_map(|one| ctx.requests(one.selector, one.selection.clone())).collect()
+    distinct.flat_map(|(ctx, one)| ctx.requests(one.selector, one.selection.clone())).collect()
 }
 
 /// Returns whether shards have returned the output series of a selector or range function.
 pub(crate) fn has_series(ctx: &Context<'_>, node: &Node) -> bool {
     ctx.coordinator.get().is_some_and(|coordinator| {
         matches!(node.flow(), Flow::Stored)
-            && locked(&coordinator.early_results).contains_key(&node.id)
+            && locked(&coordinator.early_results).contains_key(&(ctx.root, node.id))
     })
 }
 
@@ -324,10 +346,11 @@ pub(crate) fn aggregate<'a>(
 ) -> BoxFuture<'a, Result<Option<Batch>, Error>> {
     async move {
         let Some(coordinator) = ctx.coordinator.get() else { return Ok(None) };
-        let Some(target) = node.shardable() else { return Ok(None) };
-        if ctx.read_of(target.selector).1 > 1 {
+        let Some(shardable) = node.shardable() else { return Ok(None) };
+        if ctx.read_of(shardable.selector).1 > 1 {
             return coordinator.take_early_result(ctx, node);
         }
+        let target = Target { root: ctx.root, shardable };
         Ok(coordinator.evaluate(slice::from_ref(ctx), slice::from_ref(&target)).await?.pop())
     }
     .boxed()

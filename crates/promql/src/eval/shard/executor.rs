@@ -13,56 +13,56 @@ use varve_model::{Error, ErrorKind};
 use super::label_check::LabelCheck;
 use super::report::Report;
 use super::{days, operand, series};
-use crate::ast::{Cardinality, Expr};
+use crate::ast::Cardinality;
 use crate::codec::{Codec, decode_bytes, encode_bytes, malformed};
-use crate::engine::Query;
 use crate::eval::aggregate::partial;
 use crate::eval::attempt::Restart;
 use crate::eval::binary::apply_vectors;
 use crate::eval::collect_vector;
 use crate::eval::context::{Context, Environment};
+use crate::eval::root::{NodeKey, Root, Target};
 use crate::eval::row::Batch;
 use crate::eval::shared_reads::{SharedReads, Sharing};
-use crate::plan::{Node, NodeId, Op, Plan, Shardable, VectorBinary, plan};
+use crate::plan::{Node, Op, Shardable, VectorBinary};
 
 /// The state of a shard of an aggregation while it is evaluated.
 pub(crate) struct Shard<'a> {
     /// The encoded "one" side of each join, by its plan node.
-    operands: &'a HashMap<NodeId, &'a [u8]>,
+    operands: &'a HashMap<NodeKey, &'a [u8]>,
     labels: Mutex<LabelCheck>,
     /// Whether the coordinator has requested the hashes of all label sets.
     hash_labels: bool,
 }
 
-/// Evaluates a shard and returns its encoded output. `request` holds the bytes after the query.
+/// Evaluates a shard and returns its encoded output. `request` holds the bytes after the queries.
 pub(crate) async fn run(
     env: &Environment<'_>,
-    (query, expr): (&Query, &Expr),
+    roots: &[Root<'_>],
     mut request: &[u8],
 ) -> Result<Vec<u8>, Error> {
-    let node_ids = Vec::<NodeId>::decode(&mut request)?;
-    if node_ids.is_empty() {
-        return days::encode(env, query, expr).await;
+    let nodes = Vec::<NodeKey>::decode(&mut request)?;
+    if nodes.is_empty() {
+        return days::encode(env, roots).await;
     }
     let hash_labels = bool::decode(&mut request)?;
     let mut operands = HashMap::new();
     while !request.is_empty() {
-        operands.insert(NodeId::decode(&mut request)?, decode_bytes(&mut request)?);
+        operands.insert(NodeKey::decode(&mut request)?, decode_bytes(&mut request)?);
     }
-    let plan = plan(env.options, query, expr)?;
-    let candidates = plan.shardable().into_iter().chain(plan.shardable_series());
-    let mut candidates: HashMap<_, _> = candidates.map(|one| (one.node.id, one)).collect();
-    let targets: Option<Vec<_>> = node_ids.iter().map(|id| candidates.remove(id)).collect();
+    let mut candidates = HashMap::new();
+    for root in roots {
+        candidates.extend(root.aggregations().chain(root.series()).map(|one| (one.node(), one)));
+    }
+    let targets: Option<Vec<_>> = nodes.iter().map(|node| candidates.remove(node)).collect();
     let targets = targets.ok_or_else(malformed)?;
-    let selectors: HashSet<NodeId> = targets.iter().map(|target| target.selector).collect();
-    let mut leaves = plan.leaves();
-    leaves.retain(|leaf| selectors.contains(&leaf.node_id));
+    let selectors: HashSet<NodeKey> = targets.iter().map(Target::selector).collect();
+    let is_read = |selector: NodeKey| selectors.contains(&selector);
     // A node that restarts must see the same samples again.
-    let reads = SharedReads::find(env.options, leaves, Sharing::Overlapping, true);
+    let reads = SharedReads::find(env.options, (roots, is_read), Sharing::Overlapping, true);
     let mut out = Vec::new();
-    for target in &targets {
+    for Target { root, shardable } in &targets {
         let part =
-            evaluate(env, (query, &plan), (target, &reads), (&operands, hash_labels)).await?;
+            evaluate(env, &roots[*root], (shardable, &reads), (&operands, hash_labels)).await?;
         encode_bytes(&part, &mut out);
     }
     Ok(out)
@@ -71,14 +71,14 @@ pub(crate) async fn run(
 /// Evaluates one plan node of a group and returns its part of the output.
 async fn evaluate(
     env: &Environment<'_>,
-    (query, plan): (&Query, &Plan),
+    root: &Root<'_>,
     (target, reads): (&Shardable<'_>, &Arc<SharedReads>),
-    (operands, hash_labels): (&HashMap<NodeId, &[u8]>, bool),
+    (operands, hash_labels): (&HashMap<NodeKey, &[u8]>, bool),
 ) -> Result<Vec<u8>, Error> {
     let (mut out, mut buffer_ranges) = (Vec::new(), false);
     loop {
         let shard = Shard { operands, labels: Mutex::default(), hash_labels };
-        let ctx = Context::new(env, (query, plan), buffer_ranges).for_shard(&shard, reads);
+        let ctx = Context::new(env, root, buffer_ranges).for_shard(&shard, reads);
         let result = match target.aggregation {
             Some(aggregation) => partial::encode(&ctx, target.node, aggregation).await,
             None => series::encode(&ctx, target.node).await,
@@ -86,7 +86,7 @@ async fn evaluate(
         let error = match result {
             Ok(partial) => {
                 true.encode(&mut out);
-                (Report::take(&ctx, plan), ctx.take_counts()).encode(&mut out);
+                (Report::take(&ctx, &root.plan), ctx.take_counts()).encode(&mut out);
                 let mut labels = shard.labels.lock().unwrap_or_else(PoisonError::into_inner);
                 std::mem::take(&mut *labels).encode(hash_labels, &mut out);
                 out.extend(partial);
@@ -124,7 +124,10 @@ pub(crate) async fn join(
     join: &VectorBinary,
 ) -> Result<Batch, Error> {
     let (many, one) = join.sides();
-    let encoded = ctx.shard.and_then(|shard| shard.operands.get(&one.id)).ok_or_else(malformed)?;
+    let encoded = ctx
+        .shard
+        .and_then(|shard| shard.operands.get(&(ctx.root, one.id)))
+        .ok_or_else(malformed)?;
     let many = collect_vector(ctx, many).await?;
     let one = operand::decode(ctx, join, &many.rows, encoded)?;
     match join.matching.card {

@@ -6,42 +6,46 @@
 use std::collections::{BTreeMap, HashSet};
 
 use crate::eval::context::Context;
-use crate::plan::{NodeId, Plan, Shardable};
+use crate::eval::root::{NodeKey, Root, Target};
+use crate::plan::Shardable;
 
 /// The factor by which sharding must reduce the coordinator's time range, if the coordinator needs
 /// all series of an aggregation anyway.
 const MIN_RANGE_REDUCTION: i64 = 2;
 
 /// The plan nodes over one read. The first node is an aggregation.
-pub(super) type Group<'a> = Vec<Shardable<'a>>;
+pub(super) type Group<'a> = Vec<Target<'a>>;
 
 /// Returns the groups that can be sharded. A group of several nodes follows the groups that its joins
 /// need.
-pub(super) fn find<'a>(ctx: &Context<'_>, plan: &'a Plan) -> Vec<Group<'a>> {
-    let targets = plan.shardable();
-    let aggregated: HashSet<NodeId> = targets.iter().map(|target| target.selector).collect();
-    let operands = targets.iter().flat_map(|target| &target.joins).map(|join| join.sides().1);
-    let in_operands: HashSet<NodeId> =
-        operands.flat_map(|operand| operand.leaves()).map(|leaf| leaf.node_id).collect();
-    let mut by_read: BTreeMap<(NodeId, usize), Group<'a>> = BTreeMap::new();
-    for target in targets {
-        by_read.entry(ctx.read_of(target.selector)).or_default().push(target);
+pub(super) fn find<'a>(contexts: &[Context<'_>], roots: &'a [Root<'_>]) -> Vec<Group<'a>> {
+    let read_of = |target: &Target<'_>| contexts[target.root].read_of(target.shardable.selector);
+    let (mut aggregated, mut in_operands) = (HashSet::new(), HashSet::new());
+    let mut by_read: BTreeMap<(NodeKey, usize), Group<'a>> = BTreeMap::new();
+    for target in roots.iter().flat_map(Root::aggregations) {
+        aggregated.insert(target.selector());
+        let leaves = target.shardable.joins.iter().flat_map(|join| join.sides().1.leaves());
+        in_operands.extend(leaves.map(|leaf| (target.root, leaf.node_id)));
+        by_read.entry(read_of(&target)).or_default().push(target);
     }
     // Shards return series in label order, but converted series follow all stored series.
-    if !ctx.converts_histograms && by_read.iter().any(|((_, all), group)| group.len() < *all) {
-        for target in plan.shardable_series() {
-            let group = by_read.get_mut(&ctx.read_of(target.selector));
-            if let Some(group) = group.filter(|_| !aggregated.contains(&target.selector)) {
+    if !contexts.iter().any(|ctx| ctx.converts_histograms)
+        && by_read.iter().any(|((_, all), group)| group.len() < *all)
+    {
+        for target in roots.iter().flat_map(Root::series) {
+            let group = by_read.get_mut(&read_of(&target));
+            if let Some(group) = group.filter(|_| !aggregated.contains(&target.selector())) {
                 group.push(target);
             }
         }
     }
     // Shards cannot share a read with a selector that the coordinator evaluates.
     by_read.retain(|(_, selectors), group| group.len() == *selectors && reduces_data(group));
-    let needs_operands =
-        |group: &Group<'_>| group.len() > 1 && group.iter().any(|target| !target.joins.is_empty());
+    let needs_operands = |group: &Group<'_>| {
+        group.len() > 1 && group.iter().any(|target| !target.shardable.joins.is_empty())
+    };
     let is_operand =
-        |group: &Group<'_>| group.iter().any(|target| in_operands.contains(&target.selector));
+        |group: &Group<'_>| group.iter().any(|target| in_operands.contains(&target.selector()));
     // A group that needs operands and is part of an operand may depend on its own result.
     let mut groups: Vec<_> = by_read
         .into_values()
@@ -54,7 +58,7 @@ pub(super) fn find<'a>(ctx: &Context<'_>, plan: &'a Plan) -> Vec<Group<'a>> {
 /// Returns whether an aggregation reads much more than the series that the shards would return.
 fn reduces_data(group: &Group<'_>) -> bool {
     let (aggregated, returned): (Vec<_>, Vec<_>) =
-        group.iter().partition(|target| target.aggregation.is_some());
+        group.iter().map(|target| &target.shardable).partition(|one| one.aggregation.is_some());
     aggregated.iter().any(|Shardable { selection, .. }| {
         !returned.iter().any(|Shardable { selection: other, .. }| {
             other.has_series_of(selection)

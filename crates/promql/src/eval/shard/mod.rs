@@ -4,8 +4,9 @@
 //! [`coordinator`] merges the partial results that each [`executor`] returns. Both kinds of shards
 //! plan the whole query text, so their plan nodes and annotation positions equal the coordinator's.
 //!
-//! A request consists of the engine's fingerprint, the query, and the plan nodes of a [`group`], if
-//! any. For a group, a flag that requests label hashes and the operands of joins follow.
+//! A request consists of the engine's fingerprint, the query text, the query of each root, and the
+//! plan nodes of a [`group`], if any. For a group, a flag that requests label hashes and the operands
+//! of joins follow.
 
 mod coordinator;
 mod days;
@@ -26,7 +27,7 @@ pub(super) use self::days::Days;
 pub(crate) use self::executor::run;
 pub(super) use self::executor::{Shard, check_labels, join};
 use super::context::Context;
-use crate::codec::Codec;
+use crate::codec::{Codec, malformed};
 use crate::engine::{EngineOptions, Query};
 use crate::plan::NodeId;
 use crate::source::{ShardOutput, ShardTask, Sharder};
@@ -36,26 +37,35 @@ fn fingerprint(options: &EngineOptions) -> String {
     format!("{} {}", options.language_fingerprint(), options.query_cost)
 }
 
-/// Encodes the start of a request. The query includes the coordinator's default options.
-fn encode_query(options: &EngineOptions, query: &Query) -> Vec<u8> {
-    let query = Query {
+/// Encodes the start of a request. The queries have the same text, and get the coordinator's default
+/// options.
+fn encode_queries(options: &EngineOptions, queries: &[&Query]) -> Vec<u8> {
+    let encoded = |query: &&Query| Query {
+        text: Arc::default(),
         lookback_ms: query.lookback_ms.or(Some(options.lookback_ms)),
         start_timestamps: Some(options.start_timestamps),
-        ..query.clone()
+        ..(*query).clone()
     };
     let mut out = Vec::new();
-    (fingerprint(options), query).encode(&mut out);
+    let (text, queries) = (queries[0].text.to_string(), queries.iter().map(encoded));
+    (fingerprint(options), text, queries.collect::<Vec<_>>()).encode(&mut out);
     out
 }
 
-/// Decodes the query at the start of a request.
-pub(crate) fn decode_query(options: &EngineOptions, request: &mut &[u8]) -> Result<Query, Error> {
+/// Decodes the one or more queries at the start of a request.
+pub(crate) fn decode_queries(
+    options: &EngineOptions,
+    request: &mut &[u8],
+) -> Result<Vec<Query>, Error> {
     if String::decode(request)? != fingerprint(options) {
         let message = "failed to evaluate a query shard: this process has a different version or \
                        different PromQL features than the process that received the query";
         return Err(Error::new(ErrorKind::Unavailable, message));
     }
-    Query::decode(request)
+    let (text, mut queries) = <(String, Vec<Query>)>::decode(request)?;
+    let text: Arc<str> = text.into();
+    queries.iter_mut().for_each(|query| query.text = Arc::clone(&text));
+    if queries.is_empty() { Err(malformed()) } else { Ok(queries) }
 }
 
 /// Runs tasks, at most `concurrency` at a time, and returns their outputs in the order of the tasks.

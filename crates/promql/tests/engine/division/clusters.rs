@@ -14,7 +14,7 @@ use varve_promql::source::{
 };
 use varve_promql::value::QueryOutput;
 
-use crate::sharding::compare::difference;
+use crate::sharding::compare::{check_together, difference};
 use crate::store::{Budget, MemorySource};
 
 const LABEL: &str = "a";
@@ -28,6 +28,8 @@ struct Cluster {
     value: String,
     engine: Engine,
     series: Arc<MemorySource>,
+    /// Whether to also evaluate several parts in common shards.
+    checks_shards: bool,
     requests: Arc<Mutex<Vec<Request>>>,
 }
 
@@ -46,6 +48,13 @@ impl Delegate for Cluster {
         let text = |part: &Query| self.engine.parse(part).expect("a valid part").to_string();
         let request = (self.value.clone(), parts.iter().map(text).collect());
         self.requests.lock().expect("not poisoned").push(request);
+        if parts.len() > 1 && self.checks_shards {
+            let (engine, series) = (&self.engine, self.series.series.clone());
+            // The check has its own executor, which cannot run within the caller's.
+            std::thread::scope(|scope| {
+                drop(scope.spawn(|| check_together(engine, series, &parts)));
+            });
+        }
         let this = self.clone();
         stream::iter(parts).then(move |part| this.clone().run(part)).boxed()
     }
@@ -98,10 +107,12 @@ impl Clusters {
             stored.entry(one.labels.get(LABEL).to_owned()).or_default().push(own);
         }
         let requests = Arc::<Mutex<_>>::default();
+        let first = stored.keys().next().cloned().unwrap_or_default();
         let member = |(value, series): (String, Vec<Series>)| {
             let (engine, requests) = (engine.clone(), Arc::clone(&requests));
             let labels = vec![SourceLabel::new(LABEL, &value)];
-            let delegate = Arc::new(Cluster { value, engine, series: source(series), requests });
+            let (series, checks_shards) = (source(series), value == first);
+            let delegate = Arc::new(Cluster { value, engine, series, checks_shards, requests });
             Member { labels, delegate, guests: None }
         };
         let global =

@@ -58,5 +58,10 @@ proptest! {
             clusters.check(&Query::instant(text, 11 * MINUTE));
             clusters.check(&Query::range(text, 0, 25 * MINUTE, 97_000));
         }
+        // The operands are separate parts, which often overlap.
+        for pair in texts.windows(2).take(4) {
+            let text = format!("count by (b) ({}) or max ({})", pair[0], pair[1]);
+            clusters.check(&Query::range(text, 0, 25 * MINUTE, 97_000));
+        }
     }
 }

@@ -1,7 +1,7 @@
 //! Compares the result of a sharded query with the result of the same query without shards.
 
-use varve_model::{Counts, Error, Histogram, Labels};
-use varve_promql::engine::Query;
+use varve_model::{Counts, Error, Histogram, Labels, Series};
+use varve_promql::engine::{Engine, Query};
 use varve_promql::value::{QueryOutput, QueryStats, QueryValue, Value};
 
 use super::fleet::{Fleet, Run};
@@ -96,4 +96,28 @@ pub(super) fn check(fleet: &Fleet, query: &Query) -> Run {
         panic!("{} with {} shards: {difference}", query.text, fleet.shards);
     }
     actual
+}
+
+/// Asserts that parts have the same results if they share hash ranges and days.
+pub(crate) fn check_together(engine: &Engine, series: Vec<Series>, parts: &[Query]) {
+    let fleet = Fleet::new(engine, series);
+    // The results cache may lack more steps of one part than of another.
+    let shortened = |(at, part): (usize, &Query)| match part.steps() {
+        steps @ 8.. => part.for_steps((at + part.text.len()) % 3 * steps / 3..steps),
+        _ => part.clone(),
+    };
+    let parts: Vec<_> = parts.iter().enumerate().map(shortened).collect();
+    let expected: Vec<_> = parts.iter().map(|part| fleet.run(part).result).collect();
+    for (shards, split_interval_ms) in [(2, 400_000), (8, 600_000)] {
+        let fleet = fleet.with_shards(shards).with_split_interval(split_interval_ms);
+        let context = format!("{} with {shards} shards", parts[0].text);
+        match fleet.run_together(&parts) {
+            Ok(outputs) => {
+                for (expected, actual) in expected.iter().zip(outputs) {
+                    assert_eq!(difference(expected, &Ok(actual), false), None, "{context}");
+                }
+            }
+            Err(error) => assert!(expected.contains(&Err(error.clone())), "{context}: {error}"),
+        }
+    }
 }

@@ -136,6 +136,16 @@ impl Fleet {
         self
     }
 
+    /// Runs the parts of one query together, and asserts that all of their memory is released.
+    pub(super) fn run_together(&self, parts: &[Query]) -> Result<Vec<QueryOutput>, Error> {
+        let source: Arc<dyn SeriesSource> = Store::new(&self.series, HashRange::ALL);
+        let (sharder, budget) = (Arc::new(self.clone()) as _, Budget::new(self.memory_limit));
+        let (source, cancel) = ((source, Some(sharder)), Cancel::default());
+        let result = block_on(self.coordinator.run_together(parts, source, budget.clone(), cancel));
+        assert_eq!(budget.used(), 0, "memory is still reserved after {}", parts[0].text);
+        result
+    }
+
     /// Runs a query and asserts that all of its memory is released.
     pub(super) fn run(&self, query: &Query) -> Run {
         let source = Store::new(&self.series, HashRange::ALL);
