@@ -50,6 +50,7 @@ pub(crate) fn text(bytes: &[u8]) {
         value: &Value::Float(1234.5),
         now_ms: 1_800_000_000_500,
         query: &query,
+        check: &|| Ok(()),
     };
     let output = template.expand(&data);
     assert_eq!(template.expand(&data), output, "the expansion is not deterministic");

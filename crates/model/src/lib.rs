@@ -57,7 +57,7 @@ pub use labels::{
 pub use lists::{ListInterner, Lists};
 pub use matcher::{
     MAX_PRUNING_MATCHERS, MatchOp, Matcher, MatcherError, Replacer, compile_regex,
-    compile_regex_within, compile_search, expand, literal_pattern, max_expanded_len,
+    compile_regex_within, compile_search, expand, literal_pattern,
 };
 pub use metadata::{MAX_METADATA, Metadata, MetricType};
 pub use omission::{LostPeriod, Omission, Omissions, Severity};

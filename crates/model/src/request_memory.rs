@@ -12,6 +12,9 @@ use crate::{Error, ErrorKind};
 const MAX_SMALL_INPUT: usize = 8 << 10;
 /// Maximum bytes that the work of [`RequestMemory::run_if_small`] may charge.
 const MAX_SMALL_WORK: usize = 1 << 20;
+/// Maximum total memory for parsing the regular expressions of one request, in bytes. Parsing cannot
+/// be interrupted, and this amount takes a few seconds at most.
+const MAX_REGEX_PARSING: usize = 1 << 30;
 
 /// The memory that one request uses. Clones share the account, and the reservation ends when the
 /// last clone is dropped. The default account has no limit and counts nothing.
@@ -27,6 +30,8 @@ struct Account {
     used: usize,
     /// The size of the reservation, which is at least `used`.
     reserved: usize,
+    /// The total of [`RequestMemory::charge_regex_parsing`], including refunded bytes.
+    regex_parsing: usize,
     resize: Box<dyn FnMut(usize) -> Result<(), Error> + Send>,
     refusal: Option<Error>,
 }
@@ -43,7 +48,15 @@ impl RequestMemory {
         resize: impl FnMut(usize) -> Result<(), Error> + Send + 'static,
     ) -> Self {
         let resize = Box::new(resize);
-        let account = Account { limit, setting, used: 0, reserved: 0, resize, refusal: None };
+        let account = Account {
+            limit,
+            setting,
+            used: 0,
+            reserved: 0,
+            regex_parsing: 0,
+            resize,
+            refusal: None,
+        };
         Self(Some(Arc::new(Mutex::new(account))))
     }
 
@@ -77,6 +90,21 @@ impl RequestMemory {
             }
             account.used = used;
             Ok(())
+        })
+    }
+
+    /// Charges the temporary memory for parsing one regular expression. The total is also limited,
+    /// because it measures the CPU time.
+    pub(crate) fn charge_regex_parsing(&self, bytes: usize) -> Result<(), Error> {
+        self.charge(bytes)?;
+        self.update(|account| {
+            account.regex_parsing = account.regex_parsing.saturating_add(bytes);
+            if account.regex_parsing <= MAX_REGEX_PARSING {
+                return Ok(());
+            }
+            let message = "the regular expressions of the request are too complex; use fewer \
+                           patterns, or fewer character classes with the flag (?i)";
+            Err(Error::new(ErrorKind::TooLarge, message))
         })
     }
 

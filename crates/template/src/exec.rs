@@ -118,6 +118,7 @@ impl Executor<'_> {
     }
 
     fn step(&mut self, count: usize) -> ExecResult<()> {
+        (self.data.check)().map_err(|error| error.message)?;
         self.steps = self.steps.saturating_add(count);
         match self.steps > MAX_STEPS {
             true => Err(format!("exceeded maximum number of steps ({MAX_STEPS})")),

@@ -55,6 +55,8 @@ pub struct Data<'a> {
     pub now_ms: i64,
     /// The implementation of the `query` function, which evaluates an instant query.
     pub query: &'a dyn Fn(&str) -> Result<Vec<InstantSample>, String>,
+    /// A function that is called frequently. Its first error stops the expansion.
+    pub check: &'a dyn Fn() -> Result<(), varve_model::Error>,
 }
 
 impl Template {
@@ -75,7 +77,8 @@ impl Template {
     /// Expands the template with `data`.
     ///
     /// # Errors
-    /// Fails if a function fails, or if the step, depth, size or output limit is exceeded.
+    /// Fails if a function or [`Data::check`] fails, or if the step, depth, size or output limit is
+    /// exceeded.
     pub fn expand(&self, data: &Data<'_>) -> Result<String, Error> {
         exec::expand(self, data).map_err(Error::Execute)
     }

@@ -1,9 +1,10 @@
 //! Tests that compare template output with the output of Prometheus 3.16.
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use serde_json::Value as Json;
-use varve_model::{Counts, Histogram, Labels, ResetHint, Span};
+use varve_model::{Counts, Error, Histogram, Labels, ResetHint, Span};
 use varve_promql::value::{InstantSample, Value};
 
 use crate::{Data, Template};
@@ -57,6 +58,15 @@ fn fake_query(query: &str) -> Result<Vec<InstantSample>, String> {
 }
 
 fn expand(template: &str, series: &Labels, value: f64) -> Result<String, String> {
+    expand_checked(template, series, value, &|| Ok(()))
+}
+
+fn expand_checked(
+    template: &str,
+    series: &Labels,
+    value: f64,
+    check: &dyn Fn() -> Result<(), Error>,
+) -> Result<String, String> {
     let template = Template::parse(template).map_err(|e| e.to_string())?;
     let data = Data {
         labels: series,
@@ -65,6 +75,7 @@ fn expand(template: &str, series: &Labels, value: f64) -> Result<String, String>
         value: &Value::Float(value),
         now_ms: 1_800_000_000_500,
         query: &fake_query,
+        check,
     };
     template.expand(&data).map_err(|e| e.to_string())
 }
@@ -155,6 +166,25 @@ fn execution_time_and_memory_are_bounded() {
     ];
     for template in cases {
         assert!(expand(&template, &series, 1.0).is_err(), "{}", &template[..30]);
+    }
+}
+
+#[test]
+fn failed_check_stops_loops_and_searches() {
+    let series = labels(&[("wide", &"a".repeat(100_000)), ("short", &"a".repeat(200))]);
+    for template in [
+        "{{ range 200 }}a{{ end }}",
+        "{{ match `a.{500}b` $labels.wide }}",
+        "{{ reReplaceAll `a.{500}b` `` $labels.wide }}",
+        "{{ reReplaceAll `.*b|a` `` $labels.short }}",
+    ] {
+        let checks = Cell::new(0);
+        let check = || match checks.replace(checks.get() + 1) {
+            ..100 => Ok(()),
+            _ => Err(Error::execution("stopped")),
+        };
+        let error = expand_checked(template, &series, 1.0, &check).unwrap_err();
+        assert!(error.ends_with("stopped") && checks.get() == 101, "{template}: {error}");
     }
 }
 

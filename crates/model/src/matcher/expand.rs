@@ -47,12 +47,7 @@ pub(super) fn expand_groups<'h>(
     out + rest
 }
 
-/// Returns an upper bound of the length of the result of [`expand`], in bytes.
-pub fn max_expanded_len(template: &str, captures: &Captures<'_>) -> usize {
-    max_len(template, captures.get(0).map(|whole| whole.as_bytes()))
-}
-
-/// Like [`max_expanded_len`], for the text of the whole match.
+/// Returns an upper bound of the length of the result of [`expand`] in bytes, given the whole match.
 pub(super) fn max_len(template: &str, whole: Option<&[u8]>) -> usize {
     let references = template.matches('$').count();
     references.saturating_mul(whole.map_or(0, <[u8]>::len)).saturating_add(template.len())

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use automaton::Automaton;
 use compiled::Compiled;
-pub use expand::{expand, max_expanded_len};
+pub use expand::expand;
 use re2::{Captures, Translation};
 use regex::bytes::Regex;
 pub use replace::Replacer;
@@ -284,7 +284,7 @@ fn with_translation<T: Send>(
     compile: impl FnOnce(Translation) -> Result<T, MatcherError> + Send,
 ) -> Result<T, MatcherError> {
     let temporary = cost::of_parsing(pattern);
-    memory.charge(temporary)?;
+    memory.charge_regex_parsing(temporary)?;
     let compiled = with_stack_for(pattern, || {
         compile(re2::translate(pattern, captures).map_err(|reason| MatcherError { reason })?)
     });

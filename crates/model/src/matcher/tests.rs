@@ -249,3 +249,13 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn parsing_work_of_one_request_is_bounded() {
+    // The estimate counts each escape as a wide range, although this pattern compiles quickly.
+    let pattern = format!("(?i){}.+", r"\x61".repeat(100));
+    let memory = RequestMemory::with_limit(200 << 20, "limit");
+    let compile = || Matcher::within(MatchOp::Regex, "a", &pattern, &memory);
+    assert_eq!((0..20).take_while(|_| compile().is_ok()).count(), 10);
+    assert_eq!(memory.check().map_err(|error| error.kind), Err(crate::ErrorKind::TooLarge));
+}

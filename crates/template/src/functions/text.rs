@@ -1,6 +1,6 @@
 //! Template functions for formatting and transforming strings.
 
-use varve_model::{RequestMemory, compile_search, expand, max_expanded_len};
+use varve_model::{Error, Replacer, RequestMemory};
 
 use super::string;
 use crate::exec::{MAX_LENGTH, result_too_long};
@@ -107,30 +107,24 @@ pub(super) fn to_lower(_: &Data<'_>, values: &[Value]) -> FunctionResult {
     Ok(Value::Text(map_case(string(&values[0])?, |c| c.to_lowercase().collect())))
 }
 
-/// Returns the account that limits the size of one regular expression.
-fn regex_memory() -> RequestMemory {
-    RequestMemory::with_limit(4 << 20, "fixed limit for regular expressions in templates")
+fn compile(pattern: &Value) -> Result<Replacer, String> {
+    let memory =
+        RequestMemory::with_limit(4 << 20, "fixed limit for regular expressions in templates");
+    Replacer::unanchored(string(pattern)?, &memory).map_err(|e| e.to_string())
 }
 
-pub(super) fn is_match(_: &Data<'_>, values: &[Value]) -> FunctionResult {
-    let regex = compile_search(string(&values[0])?, &regex_memory()).map_err(|e| e.to_string())?;
-    Ok(Value::Bool(regex.is_match(string(&values[1])?.as_bytes())))
+pub(super) fn is_match(data: &Data<'_>, values: &[Value]) -> FunctionResult {
+    let is_match = compile(&values[0])?.is_match(string(&values[1])?, data.check);
+    is_match.map(Value::Bool).map_err(|error| error.message)
 }
 
-pub(super) fn replace_all(_: &Data<'_>, values: &[Value]) -> FunctionResult {
-    let regex = compile_search(string(&values[0])?, &regex_memory()).map_err(|e| e.to_string())?;
+pub(super) fn replace_all(data: &Data<'_>, values: &[Value]) -> FunctionResult {
+    let replacer = compile(&values[0])?;
     let (replacement, text) = (string(&values[1])?, string(&values[2])?);
-    let mut out = String::new();
-    let mut end = 0;
-    for captures in regex.captures_iter(text.as_bytes()) {
-        let Some(whole) = captures.get(0) else { continue };
-        out.push_str(text.get(end..whole.start()).unwrap_or_default());
-        if out.len().saturating_add(max_expanded_len(replacement, &captures)) > MAX_LENGTH {
-            return Err(result_too_long());
-        }
-        out.push_str(&expand(replacement, &regex, &captures));
-        end = whole.end();
-    }
-    out.push_str(text.get(end..).unwrap_or_default());
-    Ok(Value::Text(out))
+    let reserve = |bytes| match bytes > MAX_LENGTH {
+        true => Err(Error::execution(result_too_long())),
+        false => Ok(()),
+    };
+    let replaced = replacer.replace_all((text, replacement), data.check, reserve);
+    replaced.map(Value::Text).map_err(|error| error.message)
 }

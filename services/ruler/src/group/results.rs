@@ -1,11 +1,13 @@
 //! Converts the query result of a rule to samples or alert conditions.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
 use varve_model::{
-    Error, LabelSet, Labels, METRIC_NAME, Matcher, MetricType, RequestMemory, is_metadata_label,
+    Error, ErrorKind, LabelSet, Labels, METRIC_NAME, Matcher, MetricType, RequestMemory,
+    is_metadata_label,
 };
 use varve_promql::parse::parse_expr_within;
 use varve_promql::source::Reservation;
@@ -21,6 +23,8 @@ use varve_service::OutputSample;
 
 /// Maximum memory for parsing a query that a template builds, in bytes.
 const MAX_TEMPLATE_QUERY_MEMORY: usize = 4 << 20;
+const TIMED_OUT: &str = "failed to expand the rule's labels and annotations: timed out \
+    (querier.timeout or query_max_duration); simplify the templates or select fewer series";
 
 /// Maximum total size of the labels and annotations that one evaluation of a rule adds to its result.
 const MAX_ADDED_BYTES: usize = 64 << 20;
@@ -75,7 +79,8 @@ impl Shared {
     /// Returns one alert condition per sample, with label and annotation templates expanded. Skips the
     /// conditions for which `accept` returns `false`.
     ///
-    /// A template can run for a long time, so the expansion does not occupy an async worker.
+    /// A template can run for a long time, so the expansion does not occupy an async worker. All
+    /// templates together have the tenant's query timeout, and each of their queries has its own.
     pub(crate) fn conditions(
         &self,
         scope: Scope<'_>,
@@ -100,6 +105,12 @@ impl Shared {
         at: i64,
         mut accept: impl FnMut(&Labels, &mut Condition) -> bool,
     ) -> Result<Conditions, Error> {
+        let timeout = self.storage.querier.query_limits(scope.tenant).duration;
+        let (started, query_time) = (Instant::now(), Cell::new(Duration::ZERO));
+        let check = || match started.elapsed().saturating_sub(query_time.get()) > timeout {
+            true => Err(Error::new(ErrorKind::Timeout, TIMED_OUT)),
+            false => Ok(()),
+        };
         // A template can keep its query results in variables until its expansion ends.
         let reserved = RefCell::new(Vec::new());
         let run_query = |text: &str| -> Result<Vec<InstantSample>, String> {
@@ -113,8 +124,9 @@ impl Shared {
                 expr.add_matcher(&Matcher::equal(&each.label, &each.value));
             }
             let text = expr.to_string();
-            let result = self.storage.query(scope, &text, at);
+            let (result, sent) = (self.storage.query(scope, &text, at), Instant::now());
             let result = tokio::task::block_in_place(|| Handle::current().block_on(result));
+            query_time.update(|total| total + sent.elapsed());
             let result = result.map_err(|e| e.to_string())?;
             reserved.borrow_mut().push(result.memory);
             Ok(result.samples)
@@ -128,11 +140,14 @@ impl Shared {
                 value: &sample.value,
                 now_ms: at,
                 query: &run_query,
+                check: &check,
             };
             let mut expand = |name: &str, template: &Template| {
                 let text = template.expand(&data);
                 reserved.borrow_mut().clear();
-                let text = text.unwrap_or_else(|e| format!("<error expanding template: {e}>"));
+                // A timeout must not become a label value, which would replace the alert.
+                let text =
+                    text.or_else(|e| check().map(|()| format!("<error expanding template: {e}>")))?;
                 count_added(&mut added, name.len() + text.len()).map(|()| text)
             };
             let mut alert_labels = sample.labels.builder();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::sleep;
-use varve_model::Labels;
+use varve_model::{ErrorKind, Labels};
 use varve_promql::source::{MemoryBudget, OverBudget};
 use varve_promql::value::{InstantSample, Value};
 use varve_testkit::assert_frees_worker;
@@ -49,6 +49,25 @@ async fn template_queries_stay_reserved_until_their_template_is_expanded() {
 
     let expected = ["reserve", "reserve", "release", "release", "reserve", "release"];
     assert_eq!(*budget.0.lock(), expected);
+}
+
+#[tokio::test(start_paused = true)]
+async fn slow_template_fails_its_rule_at_the_query_timeout() {
+    let world = World::new(1, Groups::default());
+    world.data.lock().timeout = Some(Duration::from_millis(5));
+    let compiled = groups(
+        "{name: g, rules: [{alert: A, expr: up, labels: {a: '{{ match `a.{500}b` $labels.wide }}'}}]}",
+    );
+    let group = compiled.values().next().unwrap();
+    let rule = &group.rules[0];
+    let Kind::Alert { labels, annotations, .. } = &rule.kind else { panic!("not an alert") };
+    let wide = Labels::from_pairs([("wide", "a".repeat(1 << 20))]).unwrap();
+    let sample = InstantSample { labels: wide, time_ms: 0, value: Value::Float(1.0) };
+
+    let (shared, templates) = (world.shared(1), (labels, annotations));
+    let result = shared.conditions(group.scope(), rule, templates, vec![sample], 0, |_, _| true);
+
+    assert_eq!(result.err().map(|error| error.kind), Some(ErrorKind::Timeout));
 }
 
 #[test]

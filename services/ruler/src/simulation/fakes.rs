@@ -87,6 +87,8 @@ pub(super) struct Data {
     pub(super) queries: BTreeSet<(String, i64)>,
     /// The durations of the next queries, in reverse order.
     pub(super) stall_seconds: Vec<u64>,
+    /// The query timeout that the limits report.
+    pub(super) timeout: Option<Duration>,
     /// The budget from which each result reserves one byte.
     pub(super) budget: Option<Arc<dyn MemoryBudget>>,
 }
@@ -154,7 +156,8 @@ querier! {
         }
 
         fn query_limits(&self, _: &TenantId) -> QueryLimits {
-            QueryLimits::default()
+            let duration = self.data.lock().timeout.unwrap_or(Duration::MAX);
+            QueryLimits { duration, ..QueryLimits::default() }
         }
 
         fn read_limits(&self) -> ReadLimits {
