@@ -7,6 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
+use varve_model::TimeRange;
+
 use crate::placement::first_partitions;
 use crate::table::{FIRST_REPLICA, INGESTER, Replica, STORE_GATEWAY, Spread, placeholder_address};
 use crate::{Address, Loss, Table, TenantRanges};
@@ -238,9 +240,11 @@ impl Topology {
         self.affecting(&self.losses, tenant)
     }
 
-    /// Returns the acknowledged data losses that may affect `tenant`.
-    pub fn acknowledged_losses(&self, tenant: &str) -> Vec<&Loss> {
-        self.affecting(&self.acknowledged_losses, tenant)
+    /// Returns the periods of the data losses that may affect `tenant`, including acknowledged losses.
+    pub fn lost_periods(&self, tenant: &str) -> Vec<TimeRange> {
+        let mut losses = self.losses(tenant);
+        losses.extend(self.affecting(&self.acknowledged_losses, tenant));
+        losses.into_iter().map(|loss| TimeRange::new(loss.from_ms, loss.to_ms)).collect()
     }
 
     fn affecting<'a>(&self, losses: &'a [Loss], tenant: &str) -> Vec<&'a Loss> {

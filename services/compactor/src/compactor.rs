@@ -37,6 +37,9 @@ const LONGEST_RUN: Duration = Duration::from_secs(6 * 3600);
 pub type ShipFn =
     Arc<dyn Fn(TenantId, TimeRange) -> BoxFuture<'static, Result<(), Error>> + Send + Sync>;
 
+/// A function that returns the periods of a tenant's recorded losses, including acknowledged losses.
+pub type LostPeriodsFn = Arc<dyn Fn(&TenantId) -> Vec<TimeRange> + Send + Sync>;
+
 /// Maintains the blocks in the bucket: compaction, rollups, retention and garbage collection.
 pub struct Compactor {
     pub(crate) config: Config,
@@ -44,6 +47,7 @@ pub struct Compactor {
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) retentions: Arc<dyn RetentionSource>,
     pub(crate) ship: ShipFn,
+    pub(crate) lost_periods: LostPeriodsFn,
     /// The source of the active cluster format. Tests replace it, because the format is global.
     pub(crate) cluster_format: fn() -> u32,
     pub(crate) scratch: PathBuf,
@@ -89,6 +93,8 @@ pub struct Deps {
     pub retentions: Arc<dyn RetentionSource>,
     /// The function that ships late samples before the raw samples of their days expire.
     pub ship: ShipFn,
+    /// The losses that the cluster has recorded.
+    pub lost_periods: LostPeriodsFn,
     /// A directory for blocks that are being written. [`start`] removes its contents.
     pub scratch: PathBuf,
     /// The registry for the compactor's metrics.
@@ -127,7 +133,17 @@ pub enum StartError {
 /// Creates a compactor and clears its scratch directory. Call [`Compactor::run`] to start the
 /// periodic work.
 pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
-    let Deps { node, membership, catalog, clock, retentions, ship, scratch, registry } = deps;
+    let Deps {
+        node,
+        membership,
+        catalog,
+        clock,
+        retentions,
+        ship,
+        lost_periods,
+        scratch,
+        registry,
+    } = deps;
     let metrics = Metrics::new(&registry)?;
     let emptied = match std::fs::remove_dir_all(&scratch) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error),
@@ -158,6 +174,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Compactor, StartError> {
         clock,
         retentions,
         ship,
+        lost_periods,
         scratch,
         metrics,
         tenant_locks,

@@ -50,7 +50,7 @@ pub use agreement::{
     PublishedRetention, SkippedDelay, latest_label_rules, latest_max_bucket_size, latest_retention,
     published_retentions, skip_retention_delay,
 };
-pub use compactor::{CompactionSummary, Compactor, Deps, ShipFn, StartError, start};
+pub use compactor::{CompactionSummary, Compactor, Deps, LostPeriodsFn, ShipFn, StartError, start};
 pub use config::Config;
 pub use damage::QuarantinedBlock;
 pub use health::{Problem, Progress, damage_problems};

@@ -1,4 +1,4 @@
-//! Applies retention and deletions to *stranded* blocks: shipped blocks that the catalog does not
+//! Recovers, expires and rewrites *stranded* blocks: shipped blocks that the catalog does not
 //! list, and that garbage collection keeps because they may be the only copy of their samples.
 
 use std::collections::VecDeque;
@@ -19,6 +19,9 @@ impl Compactor {
     ///
     /// A block past retention is discarded. A block with deleted or expired series is rewritten
     /// without them. Its replacement is committed, so the other series become visible.
+    ///
+    /// A block outside the recorded losses is also committed, because reads would lack its samples
+    /// without an error. Within a loss, the operator may have imported another replica's samples.
     pub(crate) async fn process_stranded(
         &self,
         tenant: &TenantId,
@@ -47,7 +50,8 @@ impl Compactor {
         let age = now_ms.saturating_sub(day_end(block.range.end));
         let version = self.catalog.refresh(tenant).await?.version();
         let deletions = self.catalog.unfinished_deletions(tenant).await?;
-        let mut needs_rewrite = retention.expires_some_series(age);
+        let is_reported = (self.lost_periods)(tenant).iter().any(|lost| block.overlaps(lost));
+        let mut needs_rewrite = !is_reported || retention.expires_some_series(age);
         for listed in deletions.iter().filter(|listed| block.may_be_affected_by(&listed.deletion)) {
             let reader = self.reader(tenant, block);
             let _scan = self.admit_scan(&reader).await?;

@@ -9,6 +9,7 @@ mod retention_delay;
 mod scrub;
 mod sparse_rollups;
 mod spike;
+mod stranded;
 mod weeks;
 
 use std::collections::BTreeMap;
@@ -111,6 +112,7 @@ impl Fixture {
             clock: self.clock.clone(),
             retentions: Arc::new(retention),
             ship: Arc::new(|_, _| std::future::ready(Ok(())).boxed()),
+            lost_periods: Arc::new(|_| Vec::new()),
             scratch: self.dir.path().join(name),
             registry: Registry::new(),
         };
@@ -151,6 +153,17 @@ impl Fixture {
 
     /// Ships a block with the contents that `fill` writes.
     async fn ship_with(&self, cut: CutKey, hashes: HashRange, fill: impl FnOnce(&mut BlockWriter)) {
+        let change = Change::ship(cut, vec![self.upload(cut, hashes, fill).await]);
+        self.catalog().commit(&TenantId::anonymous(), change).await.unwrap();
+    }
+
+    /// Uploads a block like [`Self::ship_with`], but does not commit it.
+    async fn upload(
+        &self,
+        cut: CutKey,
+        hashes: HashRange,
+        fill: impl FnOnce(&mut BlockWriter),
+    ) -> BlockEntry {
         let (tenant, window_end) = (TenantId::anonymous(), cut.window_end);
         let id = Ulid::from_parts(self.clock.now_ms() as u64, u128::from_le_bytes(random_bytes()));
         let source_version = self.catalog().refresh(&tenant).await.unwrap().version();
@@ -170,7 +183,7 @@ impl Fixture {
             let path = paths::block_file(&tenant, id, name);
             catalog.bucket().put_file(&path, file).await.unwrap();
         }
-        catalog.commit(&tenant, Change::ship(cut, vec![block.entry])).await.unwrap();
+        block.entry
     }
 
     /// Deletes the samples of the series with this `env` label.

@@ -246,6 +246,7 @@ fn start_compactor(shared: &SharedDeps) -> Result<Arc<Compactor>, Failure> {
         let index = cluster.node().and_then(|own| nodes.keys().position(|node| *node == own));
         index.map_or(Membership::ALONE, |index| Membership { index, count: nodes.len() })
     };
+    let topology = shared.topology.clone();
     let deps = varve_compactor::Deps {
         node: shared.cluster.stable_name(),
         membership: Arc::new(membership),
@@ -253,6 +254,7 @@ fn start_compactor(shared: &SharedDeps) -> Result<Arc<Compactor>, Failure> {
         clock: Arc::clone(&shared.clock),
         retentions: Arc::new(TenantLimits(shared.overrides.clone())),
         ship: ship_fn(shared),
+        lost_periods: Arc::new(move |tenant| topology.borrow().lost_periods(tenant.as_str())),
         scratch: shared.config.data_dir.join("compactor"),
         registry: shared.registry.clone(),
     };

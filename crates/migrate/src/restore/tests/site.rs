@@ -145,6 +145,7 @@ impl Site {
             clock: self.clock.clone(),
             retentions: Arc::new(FixedRetention(self.retention.clone())),
             ship: Arc::new(|_, _| std::future::ready(Ok(())).boxed()),
+            lost_periods: Arc::new(|_| Vec::new()),
             scratch: self.dir.path().join("compactor"),
             registry: Registry::new(),
         };
