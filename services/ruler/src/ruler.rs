@@ -19,6 +19,7 @@ use varve_runtime::cpu::CpuShare;
 use varve_runtime::memory::{MemoryPool, MemoryUse};
 use varve_runtime::{Clock, FairSemaphore, RateLimitedLog, ShutdownToken, Watchdog};
 use varve_service::{Caller, MemberLabel, Progress, Querier, TenantRegistry, Writer};
+use varve_wire::v1::ReloadRequest;
 
 use crate::checkpoint::Checkpoints;
 use crate::discovery::{DiscoveryCache, ForEachValues, Groups};
@@ -205,14 +206,14 @@ impl Ruler {
         })
     }
 
-    /// Reads the uploaded rules from the bucket and applies them before returning. Handles the
-    /// `Reload` RPC. The work counts toward the CPU share of `tenant`, whose rules have changed.
-    pub fn reload<'a>(&'a self, tenant: &'a str) -> BoxFuture<'a, ()> {
+    /// Reads the changed groups from the bucket and applies them before returning. Handles the
+    /// `Reload` RPC. The work counts toward the CPU share of their tenant.
+    pub fn reload<'a>(&'a self, change: &'a ReloadRequest) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if self.deps.has_role {
-                let share = CpuShare::of(tenant);
+                let share = CpuShare::of(&change.tenant);
                 share.turn().await;
-                share.measure(self.uploaded.refresh()).await;
+                share.measure(self.uploaded.refresh_changed(change)).await;
                 if timeout(STARTUP_WAIT, self.shared.ready()).await.is_ok() {
                     share.turn().await;
                     share.measure(self.sync_groups()).await;

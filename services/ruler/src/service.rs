@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::slice;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -32,11 +33,10 @@ impl Ruler {
 
     /// Reloads the uploaded rules on the other rulers. An unreachable ruler picks up the change with
     /// its next periodic read of the bucket.
-    async fn reload_others(&self, tenant: &TenantId) {
+    async fn reload_others(&self, change: &v1::ReloadRequest) {
         let others = self.other_rulers();
         let reload = async |address: &Address| {
-            let request = v1::ReloadRequest { tenant: tenant.to_string() };
-            let response = self.client(address)?.reload(request).await;
+            let response = self.client(address)?.reload(change.clone()).await;
             response.map_err(|e| status::error("ruler", &e))
         };
         for (address, result) in others.iter().zip(join_all(others.iter().map(reload)).await) {
@@ -54,13 +54,13 @@ impl Ruler {
         Arc::clone(locks.entry(tenant.clone()).or_default())
     }
 
-    /// Runs `write`, which changes the groups of `tenant` in the bucket, and reloads all rulers.
+    /// Runs `write`, which changes the groups of `changed` in the bucket, and reloads all rulers.
     ///
     /// The work has its own task, which holds the tenant's [lock](Self::upload_lock). A client that
     /// disconnects therefore cannot hide a change from the limit check of the next upload.
     async fn change_groups(
         self: Arc<Self>,
-        tenant: TenantId,
+        changed: v1::ReloadRequest,
         exclusive: OwnedMutexGuard<()>,
         write: impl Future<Output = Result<(), Error>> + Send + 'static,
     ) -> Result<(), Error> {
@@ -68,9 +68,9 @@ impl Ruler {
         let mut change = Box::pin(async move {
             let _ = report.send(write.await);
             // A failed write may still have changed the bucket.
-            self.reload(tenant.as_str()).await;
+            self.reload(&changed).await;
             drop(exclusive);
-            self.reload_others(&tenant).await;
+            self.reload_others(&changed).await;
         });
         // Encoding and compiling a large group must not delay other tasks.
         let change = poll_fn(move |context| block_in_place(|| change.as_mut().poll(context)));
@@ -128,6 +128,11 @@ impl Ruler {
     }
 }
 
+fn reload_request(tenant: &TenantId, namespace: &str, groups: &[GroupConfig]) -> v1::ReloadRequest {
+    let groups = groups.iter().map(|group| group.name.clone()).collect();
+    v1::ReloadRequest { tenant: tenant.to_string(), namespace: namespace.to_owned(), groups }
+}
+
 fn yaml(value: &impl Serialize) -> Result<String, Error> {
     varve_runtime::config::to_yaml(value)
         .map_err(|e| Error::new(ErrorKind::Internal, e.to_string()))
@@ -158,10 +163,19 @@ impl Rules for Ruler {
         namespace: Option<String>,
         group: Option<String>,
     ) -> Result<String, Error> {
-        let mut all = self.uploaded_groups(&tenant).await?;
-        if let Some(namespace) = namespace {
-            all.retain(|name, _| *name == namespace);
-        }
+        let all = match namespace {
+            None => self.uploaded_groups(&tenant).await?,
+            Some(namespace) => {
+                let groups = RuleStore::read_namespace(
+                    &self.deps.bucket,
+                    &tenant,
+                    &namespace,
+                    group.as_deref(),
+                )
+                .await?;
+                (!groups.is_empty()).then_some((namespace, groups)).into_iter().collect()
+            }
+        };
         let selected = match &group {
             None => (!all.is_empty()).then(|| yaml(&all)),
             Some(name) => all.values().flatten().find(|group| group.name == *name).map(yaml),
@@ -193,11 +207,12 @@ impl Rules for Ruler {
         run_cpu_intensive(tenant.as_str(), compile).await?;
         self.shared.tenants.admit(&tenant).await?;
         let (store, memory) = (RuleStore::of_tenant(&self.deps.bucket, &tenant), memory.clone());
+        let changed = reload_request(&tenant, &namespace, slice::from_ref(&config));
         let write = async move {
             let _charged = memory;
             store.write(&namespace, &config).await
         };
-        self.change_groups(tenant, exclusive, write).await
+        self.change_groups(changed, exclusive, write).await
     }
 
     async fn remove(
@@ -207,21 +222,20 @@ impl Rules for Ruler {
         group: Option<String>,
     ) -> Result<(), Error> {
         let exclusive = self.upload_lock(&tenant).lock_owned().await;
-        let mut all = self.uploaded_groups(&tenant).await?;
-        let mut groups = all.remove(&namespace).unwrap_or_default();
-        if let Some(name) = &group {
-            groups.retain(|group| group.name == *name);
-        }
+        let groups =
+            RuleStore::read_namespace(&self.deps.bucket, &tenant, &namespace, group.as_deref())
+                .await?;
         if groups.is_empty() {
             return Err(Error::new(ErrorKind::NotFound, "no rule groups found"));
         }
         let store = RuleStore::of_tenant(&self.deps.bucket, &tenant);
+        let changed = reload_request(&tenant, &namespace, &groups);
         let delete = async move {
             for group in groups {
                 store.delete(&namespace, &group.name).await?;
             }
             Ok::<_, Error>(())
         };
-        self.change_groups(tenant, exclusive, delete).await
+        self.change_groups(changed, exclusive, delete).await
     }
 }

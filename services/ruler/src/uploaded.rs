@@ -1,7 +1,8 @@
 //! The uploaded rule groups that are in effect.
 //!
-//! A task of its own reads them from the bucket. A copy in the state store lets a ruler start while
-//! the bucket is unavailable.
+//! A task of its own lists them in the bucket. After a change, a ruler reads only the changed groups.
+//! A copy in the state store lets a ruler start while the bucket is unavailable. The copy of another
+//! ruler also reveals a lost change notification.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -11,8 +12,9 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use varve_bucket::Bucket;
-use varve_model::TenantId;
+use varve_model::{Error, TenantId};
 use varve_ruler_state::{StateStore, Upload};
+use varve_wire::v1::ReloadRequest;
 
 use crate::rules::{GroupConfig, RuleStore, UploadedGroups};
 
@@ -47,17 +49,41 @@ impl Uploaded {
 
     /// Returns the newest known groups, or `None` if neither the bucket nor a copy has been read.
     pub(crate) fn groups(&self) -> Option<Arc<UploadedGroups>> {
+        let is_read = self.is_read();
         let (mut current, version) = (self.current.lock(), self.store.version(OBJECT));
-        if current.as_ref().is_none_or(|(_, known)| *known < version)
-            && let Some(Replica { namespaces }) = self.store.get(OBJECT)
+        // The writer of a copy may have missed a change, so a readable bucket takes precedence.
+        if !is_read
+            && current.as_ref().is_none_or(|(_, known)| *known < version)
+            && let Some(copy) = self.copy()
         {
-            let entry = |(tenant, name, groups): (String, _, Cow<'_, [_]>)| {
-                Some(((TenantId::new(&tenant).ok()?, name), groups.into_owned()))
-            };
-            *current =
-                Some((Arc::new(namespaces.into_iter().filter_map(entry).collect()), version));
+            *current = Some((Arc::new(copy), version));
         }
         current.as_ref().map(|(groups, _)| Arc::clone(groups))
+    }
+
+    fn copy(&self) -> Option<UploadedGroups> {
+        let Replica { namespaces } = self.store.get(OBJECT)?;
+        let entry = |(tenant, name, groups): (String, _, Cow<'_, [GroupConfig]>)| {
+            let mut groups = groups.into_owned();
+            groups.sort_by(|a, b| a.name.cmp(&b.name));
+            Some(((TenantId::new(&tenant).ok()?, name), groups))
+        };
+        Some(namespaces.into_iter().filter_map(entry).collect())
+    }
+
+    /// Returns whether another ruler has saved a copy that differs from the groups in effect.
+    fn has_other_copy(&self) -> bool {
+        let (mut current, version) = (self.current.lock(), self.store.version(OBJECT));
+        let Some((groups, known)) = current.as_mut() else { return false };
+        if *known < version && self.copy().is_none_or(|copy| copy == **groups) {
+            *known = version;
+        }
+        *known < version
+    }
+
+    /// Returns whether the last read has succeeded.
+    fn is_read(&self) -> bool {
+        matches!(*self.outcome.borrow(), Some(Ok(_)))
     }
 
     /// Returns the error of the last read.
@@ -79,8 +105,45 @@ impl Uploaded {
     pub(crate) async fn refresh(&self) {
         let mut bucket = self.bucket.lock().await;
         let outcome = bucket.read().await.map(|groups| self.replace(groups));
+        self.report(&bucket, outcome);
+    }
+
+    /// Reads the groups that `change` names, or all groups if it names none or a read has failed.
+    pub(crate) async fn refresh_changed(&self, change: &ReloadRequest) {
+        let mut bucket = self.bucket.lock().await;
+        let is_applied = self.is_read()
+            && !change.groups.is_empty()
+            && self.read_changed(&mut bucket, change).await.is_ok();
+        let outcome = match is_applied {
+            true => Ok(()),
+            false => bucket.read().await.map(|groups| self.replace(groups)),
+        };
+        self.report(&bucket, outcome);
+    }
+
+    async fn read_changed(
+        &self,
+        bucket: &mut RuleStore,
+        ReloadRequest { tenant, namespace, groups: names }: &ReloadRequest,
+    ) -> Result<(), Error> {
+        let tenant = TenantId::new(tenant).map_err(|e| Error::invalid(e.to_string()))?;
+        let key = (tenant, namespace.clone());
+        let mut all = Arc::unwrap_or_clone(self.groups().unwrap_or_default());
+        let mut groups = all.remove(&key).unwrap_or_default();
+        for name in names {
+            groups.retain(|group| group.name != *name);
+            groups.extend(bucket.read_group(&key.0, namespace, name).await?);
+        }
+        groups.sort_by(|a, b| a.name.cmp(&b.name));
+        all.extend((!groups.is_empty()).then_some((key, groups)));
+        self.save(all);
+        Ok(())
+    }
+
+    fn report(&self, bucket: &RuleStore, outcome: Result<(), Error>) {
         let outcome = outcome.map_err(|error| format!("failed to load uploaded rules: {error}"));
-        self.outcome.send_replace(Some(outcome.map(|()| bucket.invalid.clone())));
+        let invalid = |()| bucket.invalid.values().cloned().collect();
+        self.outcome.send_replace(Some(outcome.map(invalid)));
     }
 
     /// Removes the groups of purged tenants, so that they do not return if a name is restored. Does
@@ -91,30 +154,37 @@ impl Uploaded {
             && groups.keys().any(|(tenant, _)| is_purged(tenant))
         {
             Arc::make_mut(&mut groups).retain(|(tenant, _), _| !is_purged(tenant));
-            self.replace(Arc::unwrap_or_clone(groups));
+            self.save(Arc::unwrap_or_clone(groups));
         }
     }
 
     /// Puts `groups` into effect, and updates the copy if they differ from it.
     fn replace(&self, groups: UploadedGroups) {
-        let mut version = self.store.version(OBJECT);
-        if *self.groups().unwrap_or_default() != groups {
-            let entries = groups.iter().map(|((tenant, name), groups)| {
-                (tenant.to_string(), name.clone(), Cow::from(groups))
-            });
-            let replica = Replica { namespaces: entries.collect() };
-            version = self.store.put(OBJECT, &replica, Upload::Never);
+        let version = self.store.version(OBJECT);
+        match self.copy().unwrap_or_default() == groups {
+            true => *self.current.lock() = Some((Arc::new(groups), version)),
+            false => self.save(groups),
         }
+    }
+
+    /// Puts `groups` into effect, and replaces the copy.
+    fn save(&self, groups: UploadedGroups) {
+        let entries = groups
+            .iter()
+            .map(|((tenant, name), groups)| (tenant.to_string(), name.clone(), Cow::from(groups)));
+        let replica = Replica { namespaces: entries.collect() };
+        let version = self.store.put(OBJECT, &replica, Upload::Never);
         *self.current.lock() = Some((Arc::new(groups), version));
     }
 
-    /// Reads the groups periodically, and soon after a failed read. Never returns.
+    /// Reads the groups periodically, and soon after a failed read or a lost notification. Never
+    /// returns.
     pub(crate) async fn poll(&self) {
         loop {
             self.refresh().await;
             let due = tokio::time::Instant::now() + REFRESH_INTERVAL;
             tokio::time::sleep(RETRY_INTERVAL).await;
-            while self.error().is_none() && tokio::time::Instant::now() < due {
+            while self.is_read() && !self.has_other_copy() && tokio::time::Instant::now() < due {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         }

@@ -93,6 +93,7 @@ fn uploaded_rules_are_returned_verbatim_and_evaluated() {
     let response = call(&varve, "DELETE", "/ns%2Fone/my%20group", "");
     assert_eq!(response.status, 202, "{}", response.body);
     assert_eq!(call(&varve, "DELETE", "/ns%2Fone", "").status, 404);
+    assert_eq!(call(&varve, "GET", &format!("/ns%2Fone/{}", "x".repeat(300)), "").status, 404);
     assert_eq!(call(&varve, "GET", "", "").status, 404);
 }
 

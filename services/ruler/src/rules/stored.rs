@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use varve_bucket::Bucket;
 use varve_bucket::paths::{self, ObjectPath};
+use varve_bucket::{Bucket, ObjectInfo};
 use varve_model::{Error, TenantId};
 use varve_runtime::{block_in_place, config};
 
@@ -12,29 +12,72 @@ use super::format::{GroupConfig, RuleFile};
 
 /// Maximum size of a group's object.
 const MAX_BYTES: u64 = 4 << 20;
+/// Maximum length of a path segment that every object store accepts.
+const MAX_PORTABLE_NAME_BYTES: usize = 255;
 
-/// Uploaded groups by tenant and namespace.
+/// Uploaded groups by tenant and namespace. Each list is sorted by name.
 pub(crate) type UploadedGroups = BTreeMap<(TenantId, String), Vec<GroupConfig>>;
 
 /// Reads and writes the uploaded groups in the bucket.
 pub(crate) struct RuleStore {
     bucket: Bucket,
-    /// The directory of all tenants, or of one tenant.
+    /// The directory of all tenants, of one tenant or of one namespace.
     directory: ObjectPath,
     /// The modification time, namespace and group of each object read so far, by path.
     cache: BTreeMap<String, (i64, String, GroupConfig)>,
-    /// One error message for each invalid object that the last read has found.
-    pub(crate) invalid: Vec<String>,
+    /// One error message for each invalid object, by path.
+    pub(crate) invalid: BTreeMap<String, String>,
 }
 
 impl RuleStore {
     pub(crate) fn new(bucket: Bucket) -> Self {
-        Self { bucket, directory: paths::rules(), cache: BTreeMap::new(), invalid: Vec::new() }
+        Self { bucket, directory: paths::rules(), cache: BTreeMap::new(), invalid: BTreeMap::new() }
     }
 
     /// Creates a store for the groups of `tenant`. Only such a store may change groups.
     pub(crate) fn of_tenant(bucket: &Bucket, tenant: &TenantId) -> Self {
         Self { directory: paths::rules().join(tenant.as_str()), ..Self::new(bucket.clone()) }
+    }
+
+    /// Reads the groups of a namespace, or only the group `name`.
+    ///
+    /// # Errors
+    /// Fails if the bucket cannot be read.
+    pub(crate) async fn read_namespace(
+        bucket: &Bucket,
+        tenant: &TenantId,
+        namespace: &str,
+        name: Option<&str>,
+    ) -> Result<Vec<GroupConfig>, Error> {
+        let mut store = Self::of_tenant(bucket, tenant);
+        let path = store.path(namespace, name.unwrap_or_default());
+        // A store may reject a longer name, instead of reporting that the object does not exist.
+        if path.as_str().split('/').all(|segment| segment.len() <= MAX_PORTABLE_NAME_BYTES) {
+            if let Some(name) = name {
+                return Ok(Vec::from_iter(store.read_group(tenant, namespace, name).await?));
+            }
+            store.directory = directory(tenant, namespace);
+        }
+        let groups = store.read().await?.remove(&(tenant.clone(), namespace.to_owned()));
+        let is_selected = |group: &GroupConfig| name.is_none_or(|name| group.name == name);
+        Ok(groups.into_iter().flatten().filter(is_selected).collect())
+    }
+
+    /// Reads one group without a listing. Returns `None` if the group does not exist. An invalid
+    /// object keeps its last valid group.
+    ///
+    /// # Errors
+    /// Fails if the bucket cannot be read.
+    pub(crate) async fn read_group(
+        &mut self,
+        tenant: &TenantId,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<GroupConfig>, Error> {
+        let path = directory(tenant, namespace).join(name);
+        // The modification time is unknown, so the next listing reads the object again.
+        self.load(&path, i64::MIN).await?;
+        Ok(self.cache.get(path.as_str()).map(|(.., group)| group.clone()))
     }
 
     /// Returns all uploaded groups, reading only the objects that have changed. An invalid object
@@ -46,35 +89,45 @@ impl RuleStore {
         let objects = self.bucket.list(&self.directory).await?;
         let listed: BTreeSet<_> = objects.iter().map(|object| object.path.as_str()).collect();
         self.cache.retain(|path, _| listed.contains(path.as_str()));
-        let mut invalid = Vec::new();
-        for object in objects {
-            let path = object.path.as_str().to_owned();
-            if self.cache.get(&path).is_some_and(|(modified, ..)| *modified == object.modified_ms) {
-                continue;
-            }
-            let bytes = match self.bucket.get(&object.path, MAX_BYTES).await {
-                Ok(bytes) => bytes,
-                Err(error) if error.is_not_found() => continue,
-                Err(error) => return Err(error.into()),
-            };
-            match block_in_place(|| parse(&bytes)) {
-                Ok((namespace, group)) => {
-                    self.cache.insert(path, (object.modified_ms, namespace, group));
-                }
-                Err(error) => invalid.push(format!(
-                    "failed to load the uploaded rule group in {path}: {error}; upload the group \
-                     again, or delete that object from the bucket"
-                )),
+        self.invalid.retain(|path, _| listed.contains(path.as_str()));
+        for ObjectInfo { path, modified_ms, .. } in objects {
+            if self.cache.get(path.as_str()).is_none_or(|(known, ..)| *known != modified_ms) {
+                self.load(&path, modified_ms).await?;
             }
         }
-        self.invalid = invalid;
         let mut all = UploadedGroups::new();
         for (path, (_, namespace, group)) in &self.cache {
             if let Some(tenant) = paths::rules_tenant(path) {
                 all.entry((tenant, namespace.clone())).or_default().push(group.clone());
             }
         }
+        all.values_mut().for_each(|groups| groups.sort_by(|a, b| a.name.cmp(&b.name)));
         Ok(all)
+    }
+
+    /// Reads one object into the cache.
+    async fn load(&mut self, path: &ObjectPath, modified_ms: i64) -> Result<(), Error> {
+        let bytes = match self.bucket.get(path, MAX_BYTES).await {
+            Ok(bytes) => Some(bytes),
+            Err(error) if error.is_not_found() => None,
+            Err(error) => return Err(error.into()),
+        };
+        let path = path.as_str().to_owned();
+        self.invalid.remove(&path);
+        match bytes.map(|bytes| block_in_place(|| parse(&bytes))) {
+            None => drop(self.cache.remove(&path)),
+            Some(Ok((namespace, group))) => {
+                self.cache.insert(path, (modified_ms, namespace, group));
+            }
+            Some(Err(error)) => {
+                let message = format!(
+                    "failed to load the uploaded rule group in {path}: {error}; upload the group \
+                     again, or delete that object from the bucket"
+                );
+                self.invalid.insert(path, message);
+            }
+        }
+        Ok(())
     }
 
     /// Writes a group, replacing any group of the same name in the namespace.
@@ -102,6 +155,10 @@ impl RuleStore {
     fn path(&self, namespace: &str, group: &str) -> ObjectPath {
         self.directory.join(namespace).join(group)
     }
+}
+
+fn directory(tenant: &TenantId, namespace: &str) -> ObjectPath {
+    paths::rules().join(tenant.as_str()).join(namespace)
 }
 
 /// Returns the content of a group's object. The first line is a comment with the namespace, which

@@ -5,4 +5,5 @@ mod evaluation;
 mod fakes;
 mod ownership;
 mod stale_markers;
+mod uploads;
 mod world;

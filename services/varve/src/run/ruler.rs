@@ -190,10 +190,7 @@ impl TenantSettings for SenderTenants {
     }
 
     fn lost_periods(&self, tenant: &TenantId) -> Vec<TimeRange> {
-        let topology = Arc::clone(&self.2.borrow());
-        let mut losses = topology.losses(tenant.as_str());
-        losses.extend(topology.acknowledged_losses(tenant.as_str()));
-        losses.into_iter().map(|loss| TimeRange::new(loss.from_ms, loss.to_ms)).collect()
+        self.2.borrow().lost_periods(tenant.as_str())
     }
 
     async fn past_deletions(&self, tenant: &TenantId) -> Result<Vec<Deletion>, Error> {
@@ -259,7 +256,7 @@ impl v1::ruler_server::Ruler for RulerServices {
         &self,
         request: Request<v1::ReloadRequest>,
     ) -> Result<Response<v1::ReloadResponse>, Status> {
-        self.ruler.reload(&request.get_ref().tenant).await;
+        self.ruler.reload(request.get_ref()).await;
         Ok(Response::new(v1::ReloadResponse {}))
     }
 
