@@ -12,6 +12,7 @@ use varve_tests::process::{free_port, wait_for};
 use varve_tests::remote_read;
 use varve_tests::remote_write::{body, send, series};
 use varve_tests::varve::{NO_RETENTION_DELAY, NO_ROLLUPS, NO_WEEKS, Varve};
+use varve_wire::prompb::{compress, v1};
 use varve_wire::thanos::info::InfoRequest;
 use varve_wire::thanos::info::info_client::InfoClient;
 use varve_wire::thanos::store_client::StoreClient;
@@ -354,6 +355,18 @@ fn reads_of_a_quarantined_block_fail_until_the_loss_is_acknowledged() {
     }
     for (day, is_partial) in [(0, false), (1, true), (2, false)] {
         assert_eq!(errors(&varve, day, is_partial).concat(), "", "day {day}");
+    }
+    // The second query starts after the status was sent, so its failure aborts the response.
+    let queries = Vec::from_iter((0..2).map(|day| v1::Query {
+        start_timestamp_ms: T0 + day * DAY + STEP,
+        end_timestamp_ms: T0 + (day + 1) * DAY,
+        matchers: vec![remote_read::matcher("__name__", "load")],
+        hints: None,
+    }));
+    let request = v1::ReadRequest { queries, accepted_response_types: vec![remote_read::STREAMED] };
+    for (is_partial, expected) in [(false, 0), (true, 200)] {
+        let url = varve.url(&format!("/api/v1/read?partial_response={is_partial}"));
+        assert_eq!(remote_read::post(&url, compress(&request), None).status, expected);
     }
     // The block's last sample is at 06:00, and a range excludes its start.
     let after = [("query", "load[1h]"), ("time", "2023-11-15T07:00:00Z")];

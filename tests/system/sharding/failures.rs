@@ -1,11 +1,13 @@
-//! Tests that a shard is evaluated elsewhere if its querier is slow, paused or dead.
+//! Tests that a shard is evaluated elsewhere if its querier is slow, paused or dead, and that a
+//! partial result reports the sources that its shards lack.
 
 use std::time::Duration;
 
+use varve_tests::http;
 use varve_tests::process::wait_for;
 use varve_tests::varve::Varve;
 
-use super::{SHARDS_TOTAL, query, value_and_shards, write_load};
+use super::{SHARDS_TOTAL, TIME, query, value_and_shards, write_load};
 use crate::cluster::Cluster;
 
 #[test]
@@ -49,4 +51,53 @@ fn shards_of_an_unhealthy_querier_are_evaluated_elsewhere() {
     c.kill();
     assert_complete(a);
     assert!(retries("failed") > before);
+}
+
+#[test]
+fn partial_result_names_its_unavailable_source_and_is_not_cached() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let config = "querier: {sharding: {forced_shards: 4}}\ncatalog: {max_staleness: 0}\n\
+                  ingester: {shipped_retention: 0}";
+    let cluster = Cluster::new(dir.path(), config).with("ingester", "distributor,ingester");
+    let cluster =
+        cluster.with("gateway", "store-gateway").with("a", "querier").with("b", "querier");
+    let mut cluster = cluster.started();
+    let [ingester, gateway, a, b] = &mut cluster.all[..] else { unreachable!() };
+    write_load(ingester, 40);
+    ingester.ship();
+    let range = |text: &str, is_partial: &str| {
+        let (start, end) = (TIME.to_string(), (TIME + 240).to_string());
+        let params = [
+            ("query", text),
+            ("start", &start),
+            ("end", &end),
+            ("step", "60"),
+            ("partial_response", is_partial),
+        ];
+        http::get(&a.url("/api/v1/query_range"), &params)
+    };
+    let timeout = Duration::from_secs(60);
+    wait_for("both queriers evaluate shards, and results are cached", timeout, || {
+        query(a, "sum(load)", &[]);
+        let is_cached = range("max(load)", "true").coverage()["cached_steps"] == 5;
+        (is_cached && b.metric(SHARDS_TOTAL) > 0.0).then_some(())
+    });
+
+    for (source, text, cause) in
+        [(gateway, "sum(load)", "store-gateway"), (ingester, "count(load)", "partition")]
+    {
+        source.kill();
+        let partial = range(text, "true");
+        assert_eq!(partial.status, 200, "{}", partial.body);
+        assert!(partial.json()["warnings"].to_string().contains(cause), "{}", partial.body);
+        let coverage = partial.coverage();
+        assert!(coverage["complete"] == false && coverage["shards"] == 4, "{coverage}");
+
+        source.start();
+        let complete = wait_for("the source is available", timeout, || {
+            Some(range(text, "false")).filter(|response| response.status == 200)
+        });
+        assert_eq!(complete.json()["data"]["result"][0]["values"][0][1], "40");
+        assert_ne!(complete.coverage()["cached_steps"], 5, "{text}");
+    }
 }
