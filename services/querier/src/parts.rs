@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::stream::{self, StreamExt};
+use tokio::sync::OwnedSemaphorePermit;
 use varve_model::Error;
 use varve_promql::engine::Query;
 use varve_promql::source::{Delegate, MemoryBudget, PartOutputs, Reservation, overlap_classes};
@@ -31,10 +32,13 @@ struct Parts {
     /// The outputs that were computed together with an earlier part.
     early_outputs: HashMap<usize, HeldOutput>,
     _plans_guard: Option<Reservation>,
+    _tenant_slot: Option<OwnedSemaphorePermit>,
 }
 
 impl Parts {
-    fn new(local: LocalEvaluator, mut parts: Vec<Query>) -> Self {
+    /// Waits for a tenant slot, and finds the overlapping parts.
+    async fn start(local: LocalEvaluator, mut parts: Vec<Query>) -> Self {
+        let slot = Arc::clone(&local.tenant_slots).acquire_owned().await.ok();
         let (mut classes, plans_guard) = (HashMap::new(), reserve_plans(&local, &parts));
         if plans_guard.is_some() {
             local.engine.parse_parts(&mut parts);
@@ -43,12 +47,19 @@ impl Parts {
             classes.extend(overlapping.map(|class| (class[0], class)));
         }
         let early_outputs = HashMap::new();
-        Self { local, parts, next: 0, classes, early_outputs, _plans_guard: plans_guard }
+        Self {
+            local,
+            parts,
+            next: 0,
+            classes,
+            early_outputs,
+            _plans_guard: plans_guard,
+            _tenant_slot: slot,
+        }
     }
 
     /// Returns the output of the part with the index `at`. Computes on the polling thread.
     async fn output(&mut self, at: usize) -> Result<QueryOutput, Error> {
-        let _slot = self.local.tenant_slots.acquire().await;
         if let Some(class) = self.classes.remove(&at) {
             match self.run_together(&class).await {
                 Ok(outputs) => self.early_outputs.extend(class.into_iter().zip(outputs)),
@@ -94,12 +105,15 @@ fn reserve_plans(local: &LocalEvaluator, parts: &[Query]) -> Option<Reservation>
 
 impl Delegate for LocalEvaluator {
     fn evaluate(&self, parts: Vec<Query>) -> PartOutputs {
-        let next = |mut all: Parts| async move {
-            let at = all.next;
-            all.parts.get(at)?;
+        let unfinished = |all: Parts| (all.next < all.parts.len()).then_some(all);
+        // The last output releases the tenant slot, even if the stream is not polled again.
+        let next = move |all: Option<Parts>| async move {
+            let mut all = all?;
+            let output = all.output(all.next).await;
             all.next += 1;
-            Some((all.output(at).await, all))
+            Some((output, unfinished(all)))
         };
-        stream::unfold(Parts::new(self.clone(), parts), next).boxed()
+        let started = stream::once(Parts::start(self.clone(), parts));
+        started.flat_map(move |all| stream::unfold(unfinished(all), next)).boxed()
     }
 }
