@@ -20,8 +20,9 @@ impl Compactor {
     /// A block past retention is discarded. A block with deleted or expired series is rewritten
     /// without them. Its replacement is committed, so the other series become visible.
     ///
-    /// A block outside the recorded losses is also committed, because reads would lack its samples
-    /// without an error. Within a loss, the operator may have imported another replica's samples.
+    /// Any other block is also committed, because reads would lack its samples without an error.
+    /// It stays if a recorded loss or an import overlaps it, because the operator may fill that period
+    /// with the samples of another HA replica.
     pub(crate) async fn process_stranded(
         &self,
         tenant: &TenantId,
@@ -30,7 +31,14 @@ impl Compactor {
     ) -> Result<(), Error> {
         let mut remaining = 0;
         for block in blocks {
-            remaining += usize::from(self.stays_stranded(tenant, &block, run).await?);
+            remaining += match self.stays_stranded(tenant, &block, run).await {
+                Ok(stays) => usize::from(stays),
+                Err(error) if error.kind.is_retryable() => return Err(error),
+                Err(error) => {
+                    tracing::warn!(%tenant, block = %block.id, %error, "failed to commit a shipped block that the catalog does not list");
+                    1
+                }
+            };
         }
         self.metrics.stranded.set(set_count(&mut self.findings.lock().stranded, tenant, remaining));
         Ok(())
@@ -48,10 +56,13 @@ impl Compactor {
             return Ok(false);
         }
         let age = now_ms.saturating_sub(day_end(block.range.end));
-        let version = self.catalog.refresh(tenant).await?.version();
-        let deletions = self.catalog.unfinished_deletions(tenant).await?;
+        let newest = self.catalog.refresh(tenant).await?;
+        let deletions = self.catalog.all_deletions(tenant).await?;
         let is_reported = (self.lost_periods)(tenant).iter().any(|lost| block.overlaps(lost));
-        let mut needs_rewrite = !is_reported || retention.expires_some_series(age);
+        let stored = newest.blocks(block.span()).await?;
+        let mut overlapping = stored.iter().filter(|other| other.overlaps(&block.span()));
+        let is_imported = overlapping.any(|other| !other.provenance.imports().is_empty());
+        let mut needs_rewrite = !(is_reported || is_imported) || retention.expires_some_series(age);
         for listed in deletions.iter().filter(|listed| block.may_be_affected_by(&listed.deletion)) {
             let reader = self.reader(tenant, block);
             let _scan = self.admit_scan(&reader).await?;
@@ -73,7 +84,7 @@ impl Compactor {
                 pass,
                 &mut passes,
                 &mut output,
-                (version, &deletions),
+                (newest.version(), &deletions),
             );
             let (blocks, _dir) = Box::pin(write).await??;
             self.upload_data(tenant, blocks, &uploads).await?;

@@ -72,7 +72,7 @@ impl Catalog {
     /// Returns `Conflict` if the catalog has changed since the blocks were found.
     pub async fn restore(&self, tenant: &TenantId, expired: ExpiredBlocks) -> Result<()> {
         let ExpiredBlocks { version: base, blocks, raw_horizon } = expired;
-        let deletions = self.unfinished_deletions(tenant).await?;
+        let deletions = self.0.recorded_deletions(tenant, false).await?;
         let restore =
             Restore { deletions, raw_horizon: Some(raw_horizon).filter(|at| *at > i64::MIN) };
         let horizon = restore.raw_horizon;

@@ -26,7 +26,16 @@ impl Inner {
         };
         let is_committed =
             newest.has_cut(cut).await? || self.deleted_cuts(newest.tenant()).await?.contains(&cut);
-        Ok((!is_committed).then_some(block.entry))
+        if is_committed {
+            return Ok(None);
+        }
+        // The numbers of lost versions are used again, so only the IDs show which deletions are newer.
+        let mut entry = block.entry;
+        let deletions = self.recorded_deletions(newest.tenant(), true).await?;
+        let newer = deletions.iter().filter(|listed| listed.id.timestamp_ms() > id.timestamp_ms());
+        let before = newer.map(|listed| listed.deletion.version.saturating_sub(1));
+        entry.source_version = before.fold(entry.source_version.min(newest.version()), u64::min);
+        Ok(Some(entry))
     }
 }
 
@@ -62,12 +71,12 @@ impl Catalog {
         self.discard_stranded(tenant, block).await
     }
 
-    /// Returns the deletions whose samples may still be in some file, sorted by version. They include
-    /// deletions that no longer apply to any listed block.
+    /// Returns all recorded deletions, sorted by version. They include deletions that no longer apply
+    /// to any listed block.
     ///
     /// # Errors
     /// Fails if the bucket is unavailable.
-    pub async fn unfinished_deletions(&self, tenant: &TenantId) -> Result<Vec<ListedDeletion>> {
-        self.0.recorded_deletions(tenant, false).await
+    pub async fn all_deletions(&self, tenant: &TenantId) -> Result<Vec<ListedDeletion>> {
+        self.0.recorded_deletions(tenant, true).await
     }
 }
