@@ -118,7 +118,6 @@ impl Executor<'_> {
     }
 
     fn step(&mut self, count: usize) -> ExecResult<()> {
-        (self.data.check)().map_err(|error| error.message)?;
         self.steps = self.steps.saturating_add(count);
         match self.steps > MAX_STEPS {
             true => Err(format!("exceeded maximum number of steps ({MAX_STEPS})")),
@@ -237,6 +236,7 @@ impl Executor<'_> {
         dot: &Value,
         last: Option<Value>,
     ) -> ExecResult<Value> {
+        (self.data.check)().map_err(|error| error.message)?;
         match &command.operand {
             Operand::Function(function) => self.call(function, &command.arguments, dot, last),
             Operand::Fields(base, names) => {

@@ -173,7 +173,7 @@ fn execution_time_and_memory_are_bounded() {
 fn failed_check_stops_loops_and_searches() {
     let series = labels(&[("wide", &"a".repeat(100_000)), ("short", &"a".repeat(200))]);
     for template in [
-        "{{ range 200 }}a{{ end }}",
+        "{{ range 200 }}{{ . }}{{ end }}",
         "{{ match `a.{500}b` $labels.wide }}",
         "{{ reReplaceAll `a.{500}b` `` $labels.wide }}",
         "{{ reReplaceAll `.*b|a` `` $labels.short }}",

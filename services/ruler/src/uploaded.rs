@@ -71,14 +71,15 @@ impl Uploaded {
         Some(namespaces.into_iter().filter_map(entry).collect())
     }
 
-    /// Returns whether another ruler has saved a copy that differs from the groups in effect.
-    fn has_other_copy(&self) -> bool {
+    /// Returns the copy of another ruler if it differs from the groups in effect and from `refuted`.
+    fn other_copy(&self, refuted: Option<&UploadedGroups>) -> Option<UploadedGroups> {
         let (mut current, version) = (self.current.lock(), self.store.version(OBJECT));
-        let Some((groups, known)) = current.as_mut() else { return false };
-        if *known < version && self.copy().is_none_or(|copy| copy == **groups) {
+        let (groups, known) = current.as_mut().filter(|(_, known)| *known < version)?;
+        let other = self.copy().filter(|copy| *copy != **groups && Some(copy) != refuted);
+        if other.is_none() {
             *known = version;
         }
-        *known < version
+        other
     }
 
     /// Returns whether the last read has succeeded.
@@ -180,12 +181,21 @@ impl Uploaded {
     /// Reads the groups periodically, and soon after a failed read or a lost notification. Never
     /// returns.
     pub(crate) async fn poll(&self) {
+        let mut other = None;
         loop {
             self.refresh().await;
+            // Two rulers can disagree permanently about an invalid object. Each checks that only once.
+            let refuted = other.take().filter(|copy| self.groups().as_deref() != Some(copy));
             let due = tokio::time::Instant::now() + REFRESH_INTERVAL;
-            tokio::time::sleep(RETRY_INTERVAL).await;
-            while self.is_read() && !self.has_other_copy() && tokio::time::Instant::now() < due {
+            loop {
                 tokio::time::sleep(RETRY_INTERVAL).await;
+                if !self.is_read() || tokio::time::Instant::now() >= due {
+                    break;
+                }
+                other = self.other_copy(refuted.as_ref());
+                if other.is_some() {
+                    break;
+                }
             }
         }
     }

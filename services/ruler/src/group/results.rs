@@ -23,8 +23,8 @@ use varve_service::OutputSample;
 
 /// Maximum memory for parsing a query that a template builds, in bytes.
 const MAX_TEMPLATE_QUERY_MEMORY: usize = 4 << 20;
-const TIMED_OUT: &str = "failed to expand the rule's labels and annotations: timed out \
-    (querier.timeout or query_max_duration); simplify the templates or select fewer series";
+const TIMED_OUT: &str = "the rule's templates have timed out (querier.timeout or \
+    query_max_duration); simplify them or select fewer series";
 
 /// Maximum total size of the labels and annotations that one evaluation of a rule adds to its result.
 const MAX_ADDED_BYTES: usize = 64 << 20;
@@ -81,6 +81,7 @@ impl Shared {
     ///
     /// A template can run for a long time, so the expansion does not occupy an async worker. All
     /// templates together have the tenant's query timeout, and each of their queries has its own.
+    /// After half of that time, annotations get an error text, so that their alerts still fire.
     pub(crate) fn conditions(
         &self,
         scope: Scope<'_>,
@@ -107,7 +108,7 @@ impl Shared {
     ) -> Result<Conditions, Error> {
         let timeout = self.storage.querier.query_limits(scope.tenant).duration;
         let (started, query_time) = (Instant::now(), Cell::new(Duration::ZERO));
-        let check = || match started.elapsed().saturating_sub(query_time.get()) > timeout {
+        let check_time = |limit| match started.elapsed().saturating_sub(query_time.get()) > limit {
             true => Err(Error::new(ErrorKind::Timeout, TIMED_OUT)),
             false => Ok(()),
         };
@@ -133,30 +134,33 @@ impl Shared {
         };
         let (mut conditions, mut added) = (BTreeMap::new(), 0);
         for sample in samples {
-            let data = Data {
-                labels: &sample.labels,
-                external_labels: &self.external_labels,
-                external_url: &self.external_url,
-                value: &sample.value,
-                now_ms: at,
-                query: &run_query,
-                check: &check,
-            };
-            let mut expand = |name: &str, template: &Template| {
-                let text = template.expand(&data);
+            let mut expand = |name: &str, template: &Template, is_label: bool| {
+                let check = || check_time(if is_label { timeout } else { timeout / 2 });
+                let text = template.expand(&Data {
+                    labels: &sample.labels,
+                    external_labels: &self.external_labels,
+                    external_url: &self.external_url,
+                    value: &sample.value,
+                    now_ms: at,
+                    query: &run_query,
+                    check: &check,
+                });
                 reserved.borrow_mut().clear();
-                // A timeout must not become a label value, which would replace the alert.
-                let text =
-                    text.or_else(|e| check().map(|()| format!("<error expanding template: {e}>")))?;
+                if is_label && text.is_err() {
+                    // A timeout must not become a label value, which would replace the alert.
+                    check()?;
+                }
+                let text = text.unwrap_or_else(|e| format!("<error expanding template: {e}>"));
                 count_added(&mut added, name.len() + text.len()).map(|()| text)
             };
             let mut alert_labels = sample.labels.builder();
             for (name, template) in labels {
-                alert_labels.set(name, &expand(name, template)?);
+                alert_labels.set(name, &expand(name, template, true)?);
             }
             alert_labels.set("alertname", &rule.name);
-            let annotations =
-                annotations.iter().map(|(name, text)| Ok((name.clone(), expand(name, text)?)));
+            let annotations = annotations
+                .iter()
+                .map(|(name, text)| Ok((name.clone(), expand(name, text, false)?)));
             let annotations = annotations.collect::<Result<_, Error>>()?;
             count_added(&mut added, rule.name.len())?;
             let value = match sample.value {

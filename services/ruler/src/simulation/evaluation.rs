@@ -52,22 +52,26 @@ async fn template_queries_stay_reserved_until_their_template_is_expanded() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn slow_template_fails_its_rule_at_the_query_timeout() {
+async fn timeout_fails_a_rule_for_a_slow_label_but_not_for_a_slow_annotation() {
     let world = World::new(1, Groups::default());
     world.data.lock().timeout = Some(Duration::from_millis(5));
-    let compiled = groups(
-        "{name: g, rules: [{alert: A, expr: up, labels: {a: '{{ match `a.{500}b` $labels.wide }}'}}]}",
-    );
-    let group = compiled.values().next().unwrap();
-    let rule = &group.rules[0];
-    let Kind::Alert { labels, annotations, .. } = &rule.kind else { panic!("not an alert") };
-    let wide = Labels::from_pairs([("wide", "a".repeat(1 << 20))]).unwrap();
-    let sample = InstantSample { labels: wide, time_ms: 0, value: Value::Float(1.0) };
+    let expand = |field: &str| {
+        let rule =
+            "{alert: A, expr: up, FIELD: {a: '{{ match `a.{500}b` $labels.wide }}', b: text}}";
+        let compiled = groups(&format!("{{name: g, rules: [{}]}}", rule.replace("FIELD", field)));
+        let group = compiled.values().next().unwrap();
+        let rule = &group.rules[0];
+        let Kind::Alert { labels, annotations, .. } = &rule.kind else { panic!("not an alert") };
+        let wide = Labels::from_pairs([("wide", "a".repeat(1 << 20))]).unwrap();
+        let sample = InstantSample { labels: wide, time_ms: 0, value: Value::Float(1.0) };
+        let (shared, templates) = (world.shared(1), (labels, annotations));
+        shared.conditions(group.scope(), rule, templates, vec![sample], 0, |_, _| true)
+    };
 
-    let (shared, templates) = (world.shared(1), (labels, annotations));
-    let result = shared.conditions(group.scope(), rule, templates, vec![sample], 0, |_, _| true);
-
-    assert_eq!(result.err().map(|error| error.kind), Some(ErrorKind::Timeout));
+    assert_eq!(expand("labels").err().map(|error| error.kind), Some(ErrorKind::Timeout));
+    let (_, condition) = expand("annotations").unwrap().pop_first().unwrap();
+    let annotations = format!("{:?}", condition.annotations);
+    assert!(annotations.contains("timed out") && annotations.contains("\"text\""), "{annotations}");
 }
 
 #[test]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
+use varve_bucket::paths;
 use varve_model::TenantId;
 use varve_wire::v1::ReloadRequest;
 
@@ -72,4 +73,20 @@ async fn lost_notification_removes_no_group_and_is_repaired() {
     world.bucket.outage(true);
     world.run(5).await;
     assert_eq!(names(&second), "abc");
+}
+
+#[tokio::test(start_paused = true)]
+async fn rulers_that_disagree_about_an_invalid_object_stop_listing() {
+    let world = World::new(2, Groups::default());
+    let first = follow(&world, 1).await;
+    first.refresh_changed(&write(&world, "a").await).await;
+    let path = paths::rules().join("anonymous").join("ns").join("a");
+    world.shared(1).bucket.put(&path, "damaged".into()).await.unwrap();
+    world.run(1).await;
+    let second = follow(&world, 2).await;
+    world.run(1).await;
+    world.bucket.take_log();
+    world.run(2).await;
+    assert!(!world.bucket.take_log().contains(&format!("get {path}")));
+    assert_eq!([names(&first), names(&second)], ["a", ""]);
 }
