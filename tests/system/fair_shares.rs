@@ -145,7 +145,12 @@ fn changing_senders_do_not_grow_the_sender_monitor() {
         let saved = std::fs::read_to_string(varve.data_dir().join("ruler/senders.json")).ok()?;
         saved.contains("changing2b").then_some(saved)
     });
-    assert!(!saved.contains("changing0"), "{saved}");
+    // A slow restart lets `SenderDown` fire. Its resolved alerts are kept until they have been resent.
+    let mut saved: serde_json::Value = serde_json::from_str(&saved).expect("parse the state");
+    if let Some(serde_json::Value::Array(alerts)) = saved.pointer_mut("/alerts/a") {
+        alerts.retain(|alert| alert["resolved_ms"].is_null());
+    }
+    assert!(!saved.to_string().contains("changing0"), "{saved}");
 }
 
 #[test]

@@ -218,7 +218,7 @@ impl Workload {
             let (client, started_at) = (&clients[writer as usize], Instant::now());
             match self.query(client, writer, shape, span) {
                 // Leave CPU time for other tests.
-                Ok(_) => thread::sleep(started_at.elapsed().min(Duration::from_millis(50))),
+                Ok(_) => thread::sleep(started_at.elapsed().min(Duration::from_millis(500))),
                 Err(response) => {
                     self.record_response(&self.queries, "query", &response);
                     thread::sleep(Duration::from_millis(20));

@@ -220,13 +220,17 @@ pub fn memory(pid: u32, field: &str) -> Option<u64> {
 }
 
 /// Polls `check` until it returns a value. Panics after `limit`, with `condition` in the message.
+///
+/// An expensive check, such as a command, is repeated less often, so that waiting needs little CPU time.
 pub fn wait_for<T>(condition: &str, limit: Duration, mut check: impl FnMut() -> Option<T>) -> T {
     let start = Instant::now();
     loop {
+        let check_start = Instant::now();
         if let Some(value) = check() {
             return value;
         }
         assert!(start.elapsed() < limit, "timed out after {limit:?} waiting until {condition}");
-        std::thread::sleep(Duration::from_millis(50));
+        let pause = 4 * check_start.elapsed();
+        std::thread::sleep(pause.clamp(Duration::from_millis(50), Duration::from_millis(500)));
     }
 }

@@ -220,7 +220,7 @@ async fn check<F: AsyncFn(&OtherProcesses, &'static str, BlockEntry, CutKey) -> 
 
     for (failpoint, committer) in FAILPOINTS.into_iter().zip(stopped) {
         if let PausedCommitter::Process(process) = &committer {
-            assert!(process.is_stopped(), "the committer was stopped the whole time");
+            process.assert_stopped();
         }
         // A committer that had already confirmed that its version was valid keeps that version.
         let version = committer.resume().await.version();

@@ -7,9 +7,10 @@ use std::path::PathBuf;
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 use varve_block::BlockEntry;
@@ -75,16 +76,16 @@ impl Process {
     /// is resumed.
     pub fn stop(&mut self) {
         self.signal(Signal::SIGSTOP);
-        let until = Instant::now() + STEP_TIMEOUT;
-        while !self.is_stopped() {
-            assert!(Instant::now() < until, "the committer did not stop");
-            std::thread::yield_now();
-        }
+        // The kernel reports the stop only after all threads have stopped.
+        let status = waitpid(self.pid(), Some(WaitPidFlag::WUNTRACED)).unwrap();
+        assert_eq!(status, WaitStatus::Stopped(self.pid(), Signal::SIGSTOP));
         writeln!(self.stdin, "continue").unwrap();
     }
 
-    pub fn is_stopped(&self) -> bool {
-        varve_testkit::ProcessStats::of(self.child.id()).unwrap().is_stopped
+    /// Asserts that the child has neither continued nor exited since [`Self::stop`].
+    pub fn assert_stopped(&self) {
+        let changes = WaitPidFlag::WCONTINUED | WaitPidFlag::WNOHANG;
+        assert_eq!(waitpid(self.pid(), Some(changes)).unwrap(), WaitStatus::StillAlive);
     }
 
     pub fn resume(&mut self) {
@@ -100,7 +101,11 @@ impl Process {
     }
 
     fn signal(&self, signal: Signal) {
-        kill(Pid::from_raw(self.child.id().cast_signed()), signal).unwrap();
+        kill(self.pid(), signal).unwrap();
+    }
+
+    fn pid(&self) -> Pid {
+        Pid::from_raw(self.child.id().cast_signed())
     }
 }
 
