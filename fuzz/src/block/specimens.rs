@@ -84,6 +84,7 @@ impl Block {
             filter: Default::default(),
             buffer_bytes: 1 << 20,
             label_limits: varve_block::LabelLimits::default(),
+            compared: 0,
         };
         let dir = tempfile::tempdir().expect("failed to create a directory");
         let blocks = block_on(compact(&[self.reader()], &spec, dir.path(), Ulid::nil))?;

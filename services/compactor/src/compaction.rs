@@ -60,6 +60,8 @@ pub(crate) struct OutputSpec<'a> {
     pub(crate) impact: DeletionImpact,
     /// Whether a rollup depends on the output, so that the job must run even if it adds blocks.
     pub(crate) is_required: bool,
+    /// The stored blocks whose samples take precedence. See [`CompactSpec::compared`].
+    pub(crate) compared: Vec<BlockEntry>,
 }
 
 impl<'a> OutputSpec<'a> {
@@ -71,6 +73,7 @@ impl<'a> OutputSpec<'a> {
             filter,
             impact: DeletionImpact::default(),
             is_required: false,
+            compared: Vec::new(),
         }
     }
 
@@ -286,7 +289,8 @@ impl Compactor {
         let now_ms = self.clock.now_ms();
         let deletions = || deletions.iter().map(|listed| &listed.deletion);
         let source = |block| self.reader(tenant, block).with_deletions(deletions());
-        let sources: Vec<BlockReader> = pass.blocks.iter().copied().map(source).collect();
+        let sources = pass.blocks.iter().copied().chain(&output.compared);
+        let sources: Vec<BlockReader> = sources.map(source).collect();
         let mut targets: Vec<CompactTarget> = output.all_targets().cloned().collect();
         let raw = targets.iter_mut().filter(|target| target.resolution == Resolution::Raw);
         raw.for_each(|target| target.source_version = clean_version);
@@ -304,6 +308,7 @@ impl Compactor {
             filter: output.filter.clone(),
             buffer_bytes: buffers.bytes(),
             label_limits: self.label_limits(),
+            compared: output.compared.len(),
         };
         // These IDs only name the local directories. A block gets its final ID when it is uploaded.
         let new_id = || Ulid::from_bytes(random_bytes());

@@ -201,9 +201,7 @@ impl Compactor {
         let stranded = findings.stranded.iter().map(|(tenant, count)| Problem {
             group: "tenants have blocks that their catalog does not list",
             runbook: "VarveBlocksStranded",
-            summary: format!(
-                "tenant {tenant} has {count} shipped block(s) that the catalog does not list"
-            ),
+            summary: format!("tenant {tenant} has {count} block(s) that the catalog does not list"),
             impact: "queries do not return their samples",
             remedy: rebuild_remedy(tenant),
         });

@@ -126,15 +126,6 @@ impl Retention {
         all.filter(|keep| *keep > 0).map(|keep| now_ms.saturating_sub(keep)).collect()
     }
 
-    /// Returns whether some series are past their retention in a day that ended `age` ago.
-    pub(crate) fn expires_some_series(&self, age: i64) -> bool {
-        self.rules
-            .iter()
-            .map(|(_, keep)| *keep)
-            .chain([self.others])
-            .any(|keep| (1..=age).contains(&keep))
-    }
-
     /// Returns a filter that keeps the series that are still within their retention period, for a
     /// day that ended `age` milliseconds ago.
     pub(crate) fn filter(&self, age: i64) -> SeriesFilter {

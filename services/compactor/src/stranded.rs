@@ -1,9 +1,10 @@
-//! Recovers, expires and rewrites *stranded* blocks: shipped blocks that the catalog does not
+//! Recovers or expires *stranded* blocks: shipped blocks that the catalog does not
 //! list, and that garbage collection keeps because they may be the only copy of their samples.
 
 use std::collections::VecDeque;
 
 use varve_block::BlockEntry;
+use varve_bucket::CutKey;
 use varve_bucket::catalog::Uploads;
 use varve_model::{Error, TenantId};
 
@@ -17,12 +18,11 @@ use crate::tenant_run::TenantRun;
 impl Compactor {
     /// Handles the stranded blocks of a tenant, and reports those that remain.
     ///
-    /// A block past retention is discarded. A block with deleted or expired series is rewritten
-    /// without them. Its replacement is committed, so the other series become visible.
+    /// A block past retention is discarded. Any other block is rewritten without its deleted and
+    /// expired series, and committed.
     ///
-    /// Any other block is also committed, because reads would lack its samples without an error.
-    /// It stays if a recorded loss or an import overlaps it, because the operator may fill that period
-    /// with the samples of another HA replica.
+    /// A block of an import is never committed. It may be one of several blocks with the same cut,
+    /// and a resumed import would then skip the others. It stays until a deletion affects it.
     pub(crate) async fn process_stranded(
         &self,
         tenant: &TenantId,
@@ -44,6 +44,22 @@ impl Compactor {
         Ok(())
     }
 
+    async fn has_deleted_samples(
+        &self,
+        tenant: &TenantId,
+        block: &BlockEntry,
+    ) -> Result<bool, Error> {
+        let deletions = self.catalog.all_deletions(tenant).await?;
+        for listed in deletions.iter().filter(|listed| block.may_be_affected_by(&listed.deletion)) {
+            let reader = self.reader(tenant, block);
+            let _scan = self.admit_scan(&reader).await?;
+            if is_affected(&reader, &listed.deletion).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     async fn stays_stranded(
         &self,
         tenant: &TenantId,
@@ -51,31 +67,42 @@ impl Compactor {
         run: &TenantRun,
     ) -> Result<bool, Error> {
         let (retention, now_ms) = (self.retention(tenant), self.clock.now_ms());
-        if retention.longest().is_some_and(|keep| block.max_time <= now_ms.saturating_sub(keep)) {
+        let age = now_ms.saturating_sub(day_end(block.range.end));
+        let is_imported = block.partition == CutKey::IMPORT_PARTITION;
+        let is_expired =
+            retention.longest().is_some_and(|keep| block.max_time <= now_ms.saturating_sub(keep));
+        if is_expired || (is_imported && self.has_deleted_samples(tenant, block).await?) {
+            tracing::info!(%tenant, block = %block.id, is_expired, "discarding a block that the catalog does not list");
             self.catalog.discard_stranded(tenant, block).await?;
             return Ok(false);
         }
-        let age = now_ms.saturating_sub(day_end(block.range.end));
-        let newest = self.catalog.refresh(tenant).await?;
-        let deletions = self.catalog.all_deletions(tenant).await?;
-        let is_reported = (self.lost_periods)(tenant).iter().any(|lost| block.overlaps(lost));
-        let stored = newest.blocks(block.span()).await?;
-        let mut overlapping = stored.iter().filter(|other| other.overlaps(&block.span()));
-        let is_imported = overlapping.any(|other| !other.provenance.imports().is_empty());
-        let mut needs_rewrite = !(is_reported || is_imported) || retention.expires_some_series(age);
-        for listed in deletions.iter().filter(|listed| block.may_be_affected_by(&listed.deletion)) {
-            let reader = self.reader(tenant, block);
-            let _scan = self.admit_scan(&reader).await?;
-            needs_rewrite |= is_affected(&reader, &listed.deletion).await?;
-        }
         let job = Job::rewrite(block.clone());
-        if !needs_rewrite || !self.claims(tenant, &job, run) {
-            tracing::warn!(%tenant, block = %block.id, "keeping a shipped block that the catalog does not list");
+        if is_imported || !self.claims(tenant, &job, run) {
+            tracing::warn!(%tenant, block = %block.id, is_imported, "keeping a block that the catalog does not list");
             return Ok(true);
         }
+        let is_reported = (self.lost_periods)(tenant).iter().any(|lost| block.overlaps(lost));
+        // A repair of the loss may have left samples in the ingesters.
+        if is_reported && let Err(error) = (self.ship)(tenant.clone(), block.range).await {
+            tracing::warn!(%tenant, block = %block.id, %error, "failed to ship the period of a block that the catalog does not list");
+            return Ok(true);
+        }
+        let newest = self.catalog.refresh(tenant).await?;
+        let deletions = self.catalog.all_deletions(tenant).await?;
+        let mut stored = newest.blocks(block.span()).await?;
+        stored.retain(|other| {
+            other.resolution == 0
+                && other.quarantine_reason.is_none()
+                && other.overlaps(&block.span())
+                && other.matches_hashes(block.min_hash, block.max_hash)
+        });
         let filter = retention.filter(age);
         let uploads = Uploads::start(&self.catalog, tenant, &self.scratch);
         let mut output = OutputSpec::new(vec![target_like(block)], &filter);
+        // A repair or an import may have filled the period with the samples of another HA replica.
+        if is_reported || stored.iter().any(|other| !other.provenance.imports().is_empty()) {
+            output.compared = stored;
+        }
         let mut passes = VecDeque::from(self.passes(&job, &output)?);
         while let Some(pass) = passes.pop_front() {
             let write = self.write_part(

@@ -140,9 +140,9 @@ fn block_whose_commit_was_lost_is_shipped_again_instead_of_released() {
 }
 
 #[test]
-fn shipped_block_that_was_never_committed_is_kept_until_its_series_are_deleted() {
+fn shipped_block_that_was_never_committed_returns_without_its_deleted_series() {
     let dir = temp_dir();
-    let (bucket, path) = local_bucket(dir.path());
+    let (bucket, _) = local_bucket(dir.path());
     let config = format!(
         "{bucket}{ADMIN_API}{NO_ROLLUPS}{NO_WEEKS}catalog: {{max_staleness: 10ms, max_pin_duration: 500ms, deletion_delay: 1s, orphan_min_age: 4s}}\n"
     );
@@ -157,13 +157,8 @@ fn shipped_block_that_was_never_committed_is_kept_until_its_series_are_deleted()
     first.kill();
     let varve = Varve::new(BINARY, "second", dir.path()).config(&config).started_replacing(1);
     varve.cluster(&["acknowledge-loss", "1"]).expect("acknowledge the loss");
-    std::thread::sleep(Duration::from_secs(4));
-    for _ in 0..2 {
-        varve.compact(&[]);
-        assert_eq!(fs::read_dir(path.join("t/blocks")).expect("list the blocks").count(), 2);
-    }
-    wait_for_problem(&varve, "1 shipped block(s) that the catalog does not list");
     super::retention::delete_series(&varve, "deleted");
+    std::thread::sleep(Duration::from_secs(4));
     varve.compact(&[]);
     wait_for("the block is rewritten", TIMEOUT, || {
         (count_and_warnings(&varve, "stranded").0 == 10).then_some(())

@@ -65,6 +65,10 @@ pub struct CompactSpec {
     pub buffer_bytes: u64,
     /// The limits on the memory for labels.
     pub label_limits: LabelLimits,
+    /// The number of *compared* blocks at the end of the sources. They stay stored, so the output
+    /// gets none of their data, and omits the periods that their samples have filled in each series.
+    /// The other sources must then be within one day.
+    pub compared: usize,
 }
 
 /// The output of a compaction for one resolution.
@@ -134,12 +138,12 @@ pub async fn compact(
             return Err(CompactError::Resolution { block: source.entry().id, resolution });
         }
     }
-    let mut blocks = Vec::new();
+    let (mut blocks, merged) = (Vec::new(), &sources[..sources.len() - spec.compared]);
     for shards in outputs::plan_shards(spec).chunks(MAX_OUTPUTS_PER_PASS) {
         let is_active = |target| shards.iter().any(|shard| shard.target == target);
         let mut merger = SeriesMerger::new(spec, is_active);
-        let mut outputs = Outputs::create(sources, spec, dir, shards, &mut new_id)?;
-        copy_metadata(sources, &mut outputs, &spec.label_limits).await?;
+        let mut outputs = Outputs::create(merged, spec, dir, shards, &mut new_id)?;
+        copy_metadata(merged, &mut outputs, &spec.label_limits).await?;
         let (mut all, memory) = Sources::open(sources, outputs.hashes(), spec).await?;
         while let Some(series) = all.next().await? {
             if !spec.filter.keeps(&series.labels) {

@@ -9,11 +9,12 @@ use varve_model::{
 
 use super::sources::{SourceRow, SourceSeries};
 use super::{CompactError, CompactSpec, CompactTarget};
+use crate::ha::{Columns, lost_samples};
 use crate::merge::{Merger, merge_chunks};
 use crate::rollup::cut;
 use crate::schema::MAX_DAY_ROW_SAMPLES;
 use crate::write::Segment;
-use crate::{BlockError, ChunkKind, EncodedChunk, EncodedRollup};
+use crate::{BlockError, ChunkKind, EncodedChunk, EncodedRollup, EncodedSeries};
 
 /// A merged series that is ready to be written.
 pub(super) struct CompactSeries {
@@ -61,6 +62,9 @@ impl<'a> SeriesMerger<'a> {
         &mut self,
         mut series: SourceSeries,
     ) -> Result<CompactSeries, CompactError> {
+        if !series.compared.is_empty() && !series.rows.is_empty() {
+            series.rows = self.without_filled_periods(&series)?;
+        }
         let is_rollup = |target: &&CompactTarget| target.resolution != Resolution::Raw;
         let mut samples = None;
         if !series.rows.is_empty() && self.targets.iter().flatten().any(is_rollup) {
@@ -84,10 +88,25 @@ impl<'a> SeriesMerger<'a> {
         Ok(CompactSeries { labels: series.labels, parts })
     }
 
+    /// Returns the rows of a series without the periods that its compared rows have filled.
+    fn without_filled_periods(
+        &mut self,
+        SourceSeries { labels, rows, compared, .. }: &SourceSeries,
+    ) -> Result<Vec<SourceRow>, CompactError> {
+        let stored = self.columns(compared, TimeRange::ALL)?;
+        let (floats, histograms) = lost_samples(self.columns(rows, TimeRange::ALL)?, &stored);
+        let chunks = EncodedSeries::encode(labels.clone(), &floats, &histograms).chunks;
+        Ok(chunks.into_iter().map(|chunk| SourceRow { source: rows[0].source, chunk }).collect())
+    }
+
+    /// Decodes and merges the samples of `rows` in `range`.
+    fn columns(&mut self, rows: &[SourceRow], range: TimeRange) -> Result<Columns, CompactError> {
+        let merged = self.merger.merge(rows.iter().map(|row| &row.chunk), range);
+        merged.map_err(|error| attribute_error(rows.iter().map(|r| (r.source.1, &r.chunk)), error))
+    }
+
     fn decode(&mut self, rows: &[SourceRow]) -> Result<Samples, CompactError> {
-        let merged = self.merger.merge(rows.iter().map(|row| &row.chunk), TimeRange::ALL);
-        let (floats, histograms) = merged
-            .map_err(|error| attribute_error(rows.iter().map(|r| (r.source.1, &r.chunk)), error))?;
+        let (floats, histograms) = self.columns(rows, TimeRange::ALL)?;
         let mut times = floats.times.clone();
         if !histograms.is_empty() {
             times.extend(&histograms.times);
@@ -139,9 +158,7 @@ impl<'a> SeriesMerger<'a> {
         range: TimeRange,
         part: &mut Part,
     ) -> Result<(), CompactError> {
-        let merged = self.merger.merge(rows.iter().map(|row| &row.chunk), range);
-        let (floats, histograms) = merged
-            .map_err(|error| attribute_error(rows.iter().map(|r| (r.source.1, &r.chunk)), error))?;
+        let (floats, histograms) = self.columns(rows, range)?;
         part.blocks.push(rows[0].source.1);
         part.segments.push(Segment::Columns(floats, histograms));
         Ok(())

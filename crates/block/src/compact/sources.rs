@@ -37,6 +37,8 @@ pub(super) struct SourceSeries {
     pub(super) labels: Labels,
     /// The raw rows. Rows from the same source are ordered by window, kind and time.
     pub(super) rows: Vec<SourceRow>,
+    /// The raw rows of the [compared](CompactSpec::compared) blocks.
+    pub(super) compared: Vec<SourceRow>,
     /// The data from rollup blocks, with the ID and time range of each block.
     pub(super) rollups: Vec<(Ulid, TimeRange, EncodedRollup)>,
     pub(super) exemplars: Vec<Exemplar>,
@@ -60,6 +62,7 @@ pub(super) struct Sources {
 struct Source {
     id: (usize, Ulid),
     range: TimeRange,
+    is_compared: bool,
     batches: Peekable<BoxStream<'static, crate::Result<Vec<FullSeries>>>>,
     batch: std::vec::IntoIter<FullSeries>,
 }
@@ -89,6 +92,7 @@ impl Sources {
         let all = readers.into_iter().enumerate().map(|(number, (id, reader))| Source {
             id: (number, id),
             range: blocks[number].entry().range,
+            is_compared: number + spec.compared >= blocks.len(),
             batches: reader.into_stream().peekable(),
             batch: Vec::new().into_iter(),
         });
@@ -111,15 +115,25 @@ impl Sources {
         self.unqueued = 0;
         let Some((labels, sources)) = self.queue.pop() else { return Ok(None) };
         self.unqueued = sources;
-        let mut out =
-            SourceSeries { labels, rows: Vec::new(), rollups: Vec::new(), exemplars: Vec::new() };
+        let mut out = SourceSeries {
+            labels,
+            rows: Vec::new(),
+            compared: Vec::new(),
+            rollups: Vec::new(),
+            exemplars: Vec::new(),
+        };
         for at in indices(sources) {
             let source = &mut self.all[at];
             let Some(FullSeries { chunks, rollup, exemplars, .. }) = source.batch.next() else {
                 continue;
             };
             let id = source.id;
-            out.rows.extend(chunks.into_iter().map(|chunk| SourceRow { source: id, chunk }));
+            let rows = chunks.into_iter().map(|chunk| SourceRow { source: id, chunk });
+            if source.is_compared {
+                out.compared.extend(rows);
+                continue;
+            }
+            out.rows.extend(rows);
             out.rollups.extend(rollup.map(|rollup| (id.1, source.range, rollup)));
             out.exemplars.extend(exemplars);
         }

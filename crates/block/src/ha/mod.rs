@@ -3,12 +3,14 @@
 //! Live writes, imports and federated queries share one rule: **a replica's sample is stored only
 //! if it fills a gap in the stored samples.** See `docs/decisions/0025-ha-samples-fill-gaps.md`.
 //!
-//! * [`fill_gaps`] applies the rule to a complete series, for imports.
+//! * [`fill_gaps`] applies the rule to a complete series. [`new_samples`] uses it for imports, and
+//!   [`lost_samples`] for samples that return after a loss.
 //! * [`HaDedup`] applies it to samples as they arrive, and rarely needs to read stored samples.
 //! * [`ReplicaMerge`] applies it to the samples of several replicas in time order.
 //!
 //! All timestamps and durations are in milliseconds.
 
+mod columns;
 mod dedup;
 mod gap;
 mod gapless;
@@ -19,6 +21,7 @@ mod tests;
 
 use varve_model::{Histogram, is_stale, stale_nan};
 
+pub use columns::{Columns, lost_samples, new_samples};
 pub use dedup::{HaDedup, MarkerWait, Source, StoredSamples};
 pub use gap::{NEIGHBORS, continues_after, fill_gaps, fill_gaps_with_scrapes};
 pub use merge::ReplicaMerge;

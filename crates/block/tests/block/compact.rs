@@ -126,6 +126,7 @@ impl Fixture {
             filter: Default::default(),
             buffer_bytes: 1 << 30,
             label_limits: varve_block::LabelLimits::default(),
+            compared: 0,
         };
         let new_id = || {
             self.last_id += 1;
@@ -410,6 +411,7 @@ fn compaction_error_identifies_the_unreadable_source_block() {
         filter: Default::default(),
         buffer_bytes: 0,
         label_limits: varve_block::LabelLimits::default(),
+        compared: 0,
     };
     let error = run(compact(&[reader(&blocks[0])], &spec, &path, Ulid::nil))
         .expect_err("compaction must fail without an output directory");

@@ -237,6 +237,7 @@ fn compact_in(
         filter: Default::default(),
         buffer_bytes: 1 << 30,
         label_limits: varve_block::LabelLimits::default(),
+        compared: 0,
     };
     run(compact(sources, &spec, dir, Ulid::nil))
 }

@@ -1,38 +1,20 @@
 //! Selects the imported samples that fill gaps in a series, by the rule that also deduplicates live
 //! writes ([`varve_block::ha`]).
-//!
-//! The stored samples come first, followed by each replica of the source in turn. Stale markers come
-//! last, so that one replica's failed scrape does not interrupt a series that another replica has.
 
 use std::cmp::{Ordering, min_by};
-use std::sync::Arc;
 
-use varve_block::ha::{Point, fill_gaps, fill_gaps_with_scrapes};
+use varve_block::ha::{self, Columns};
 use varve_block::merge::merge_chunks;
-use varve_model::{
-    Column, FloatSamples, Histogram, HistogramSamples, ResetHint, TimeRange, WINDOW_MS, is_stale,
-};
+use varve_model::{Column, FloatSamples, TimeRange, WINDOW_MS};
 use varve_tsdb::Chunk;
 use varve_tsdb::block::BlockSeries;
 
 use crate::error::Result;
 use crate::sorter::Fragment;
 
-/// Prometheus' default lookback in milliseconds. A sample cannot replace a more distant one.
-const LOOKBACK_MS: i64 = 300_000;
-
 /// How far the stored samples are read beyond the imported ones. It is twice the longest scrape
 /// interval that deduplication supports.
 pub(super) const CONTEXT_MS: i64 = WINDOW_MS;
-
-pub(crate) type Columns = (FloatSamples, HistogramSamples);
-
-/// The column and index of a sample.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Position {
-    Float(usize),
-    Histogram(usize),
-}
 
 /// Returns the samples of `imported` that fill gaps in `stored`. All fragments belong to one series.
 /// `imported` is sorted by replica, and earlier replicas are preferred. Stored samples outside
@@ -42,61 +24,9 @@ pub(super) fn new_samples(
     imported: Vec<Fragment<Chunk>>,
     context: TimeRange,
 ) -> Result<Columns> {
-    let mut replicas = decode_replicas(imported)?;
-    let stored = points(&merge_chunks(stored.iter().flat_map(|one| &one.chunks), context)?);
-    if stored.is_empty() && replicas.len() == 1 {
-        return Ok(replicas.swap_remove(0));
-    }
-    let mut known: Vec<Point> = stored.into_iter().map(|(point, _)| point).collect();
-    let samples: Vec<_> = replicas.iter().map(points).collect();
-    let mut selected = Vec::with_capacity(samples.first().map_or(0, Vec::len));
-    let mut candidates = Vec::with_capacity(selected.capacity());
-    known.reserve(selected.capacity());
-    for markers in [false, true] {
-        for (replica, samples) in samples.iter().enumerate() {
-            let offered = || samples.iter().filter(|(point, _)| is_stale(point.value) == markers);
-            candidates.clear();
-            candidates.extend(offered().map(|(point, _)| *point));
-            if candidates.is_empty() {
-                continue;
-            }
-            known.sort_by_key(|point| point.time);
-            let rule = if markers { fill_gaps } else { fill_gaps_with_scrapes };
-            let fills = rule(&known, &candidates);
-            for ((point, position), _) in offered().zip(fills).filter(|(_, fills)| *fills) {
-                known.push(*point);
-                selected.push((point.time, replica, *position));
-            }
-        }
-    }
-    selected.sort_by_key(|(time, ..)| *time);
-    Ok(gather(&replicas, &selected))
-}
-
-/// Returns the samples of `earlier`, an earlier state of one series, that `stored` lacks. Omits the
-/// samples of the periods that other samples have filled since.
-pub(crate) fn lost_samples(earlier: Columns, stored: &Columns) -> Columns {
-    let has = |all: &[(Point, Position)], time: i64| {
-        all.binary_search_by_key(&time, |(point, _)| point.time).is_ok()
-    };
-    let (all, stored) = (points(&earlier), points(stored));
-    let mut lost: Vec<_> = all.iter().filter(|(point, _)| !has(&stored, point.time)).collect();
-    let span = lost.first().zip(lost.last()).map(|(first, last)| first.0.time..=last.0.time);
-    let is_new = |point: &Point| {
-        span.as_ref().is_some_and(|span| span.contains(&point.time)) && !has(&all, point.time)
-    };
-    let new: Vec<Point> = stored.iter().map(|(point, _)| *point).filter(is_new).collect();
-    let mut fills =
-        fill_gaps(&new, &Vec::from_iter(lost.iter().map(|(point, _)| *point))).into_iter();
-    let is_isolated = |time: i64| {
-        let next = new.partition_point(|point| point.time < time - LOOKBACK_MS);
-        new.get(next).is_none_or(|point| point.time > time + LOOKBACK_MS)
-    };
-    lost.retain(|(point, _)| fills.next() == Some(true) || is_isolated(point.time));
-    gather(
-        &[earlier],
-        &Vec::from_iter(lost.iter().map(|(point, position)| (point.time, 0, *position))),
-    )
+    let replicas = decode_replicas(imported)?;
+    let stored = merge_chunks(stored.iter().flat_map(|one| &one.chunks), context)?;
+    Ok(ha::new_samples(&stored, replicas))
 }
 
 /// Returns the samples of each replica. The fragments of one replica may overlap.
@@ -133,51 +63,10 @@ pub(crate) fn preference(a: f64, b: f64) -> Ordering {
     a.is_nan().cmp(&b.is_nan()).then_with(|| b.total_cmp(&a))
 }
 
-/// Returns the samples of both columns in time order.
-fn points((floats, histograms): &Columns) -> Vec<(Point, Position)> {
-    let float = |i: usize| {
-        let point = Point::float(floats.times[i], floats.values[i]);
-        (point.with_start(floats.start(i)), Position::Float(i))
-    };
-    let histogram = |i: usize| {
-        let point = Point::histogram(histograms.times[i], &histograms.values[i]);
-        (point.with_start(histograms.start(i)), Position::Histogram(i))
-    };
-    let all = (0..floats.len()).map(float).chain((0..histograms.len()).map(histogram));
-    let mut all: Vec<_> = all.collect();
-    all.sort_by_key(|(point, _)| point.time);
-    all
-}
-
-/// Copies the `selected` samples, each given by its time, replica and position.
-fn gather(replicas: &[Columns], selected: &[(i64, usize, Position)]) -> Columns {
-    let (mut floats, mut histograms) = Columns::default();
-    floats.times.reserve(selected.len());
-    floats.values.reserve(selected.len());
-    let mut successor = None;
-    for &(time, replica, position) in selected {
-        let (f, h) = &replicas[replica];
-        match position {
-            Position::Float(i) => floats.push(time, f.values[i], f.start(i)),
-            Position::Histogram(i) => {
-                let mut value = Arc::clone(&h.values[i]);
-                // A counter reset hint refers to the previous sample of the same replica.
-                if successor != Some((replica, i)) && value.reset_hint != ResetHint::Gauge {
-                    let reset_hint = ResetHint::Unknown;
-                    value = Arc::new(Histogram { reset_hint, ..Histogram::clone(&value) });
-                }
-                histograms.push(time, value, h.start(i));
-                successor = Some((replica, i + 1));
-            }
-        }
-    }
-    (floats, histograms)
-}
-
 #[cfg(test)]
 mod tests {
     use varve_block::EncodedSeries;
-    use varve_model::{Labels, Series, stale_nan};
+    use varve_model::{HistogramSamples, Labels, Series, is_stale, stale_nan};
 
     use super::*;
     use crate::import::server::encode;

@@ -3,10 +3,10 @@
 //! After its raw samples have expired, a window does not record which scrapes it contains. The window
 //! therefore hides all imported samples, such as the samples of the second server of an HA pair.
 
+use varve_block::ha::Columns;
 use varve_model::rollup::{Rollup, RollupNeeds};
 use varve_model::{DAY_MS, Labels, TimeRange, is_stale};
 
-use super::gaps::Columns;
 use super::{Import, Job};
 use crate::error::Result;
 use crate::stored_block::RollupCursor;

@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use futures::TryStreamExt;
+use varve_block::ha::lost_samples;
 use varve_block::merge::merge_chunks;
 use varve_block::{BlockWriter, EncodedSeries, block_order};
 use varve_model::rollup::RollupNeeds;
@@ -11,7 +12,6 @@ use varve_model::{Column, Exemplar, Labels, TimeRange};
 
 use super::{Restored, Step, TenantRestore};
 use crate::error::Result;
-use crate::import::gaps::lost_samples;
 use crate::import::stored::is_readable_raw;
 use crate::sorter::{Fragment, Sorter};
 use crate::stored_block::{RollupCursor, StoredBlock, stored_times};

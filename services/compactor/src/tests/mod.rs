@@ -168,7 +168,8 @@ impl Fixture {
         let id = Ulid::from_parts(self.clock.now_ms() as u64, u128::from_le_bytes(random_bytes()));
         let source_version = self.catalog().refresh(&tenant).await.unwrap().version();
         let range = TimeRange::window(window_end);
-        let spec = BlockSpec { source_version, ..BlockSpec::new(id, tenant.clone(), range) };
+        let spec = BlockSpec::new(id, tenant.clone(), range);
+        let spec = BlockSpec { source_version, partition: cut.partition, cut: cut.cut, ..spec };
         let dir = self.dir.path().join(id.to_string());
         std::fs::create_dir(&dir).unwrap();
         let mut writer = BlockWriter::create(
