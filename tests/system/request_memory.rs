@@ -181,6 +181,27 @@ fn regular_expressions_are_limited() {
 }
 
 #[test]
+fn compiling_patterns_stops_at_the_timeout() {
+    let dir = tempfile::tempdir().expect("create a temporary directory");
+    let varve =
+        Varve::new(BINARY, "varve", dir.path()).config("querier: {timeout: 20ms}").started();
+    // Case folding visits every character of these classes.
+    let matchers = join(200, ",", |i| format!(r"l{i}=~`(?i)[\x{{100}}-\x{{10ffff}}]{i}`"));
+    let selector = format!("up{{{matchers}}}");
+    for (path, name) in [
+        ("/api/v1/query", "query"),
+        ("/api/v1/query_exemplars", "query"),
+        ("/api/v1/series", "match[]"),
+        ("/api/v1/cardinality/label_names", "selector"),
+        ("/federate", "match[]"),
+    ] {
+        let response = http::get(&varve.url(path), &[(name, selector.as_str())]);
+        assert_eq!(response.status, 503, "{path}: {}", response.body);
+        assert!(response.body.contains("compiling the regular"), "{path}: {}", response.body);
+    }
+}
+
+#[test]
 fn rule_uploads_are_limited() {
     let dir = tempfile::tempdir().expect("create a temporary directory");
     let varve = with_low_limits(dir.path());

@@ -7,13 +7,14 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use http::request::Parts;
 use prometheus::Registry;
-use varve_model::{AccessMatchers, Error, ErrorKind};
+use varve_model::{AccessMatchers, Error, ErrorKind, TenantId};
 use varve_promql::parse::Options;
 use varve_runtime::{Clock, RateLimitedLog};
 use varve_service::{Admin, PushStore, Querier, Rules, Senders, ServiceSlot, Tenants, Writer};
 use varve_wire::federation::OWN_DATA_HEADER;
 
 use crate::request::caller::caller_from_headers;
+use crate::request::form::Form;
 use crate::request::identity::access_matchers;
 use crate::request::tenant::take_tenant_list;
 use crate::response::envelope::ApiError;
@@ -98,6 +99,14 @@ pub(crate) struct QueryState {
     pub(crate) querier: Arc<dyn Querier>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) admin: Arc<dyn Admin>,
+}
+
+impl QueryState {
+    /// Applies the tenant's query timeout to the parsing of `form`, and returns the parser options.
+    pub(crate) fn begin_parsing(&self, tenant: &TenantId, form: &Form) -> Options {
+        form.scope.memory().set_timeout(self.querier.query_limits(tenant).duration);
+        self.querier.parse_options()
+    }
 }
 
 impl FromRequestParts<QueryRole> for QueryState {

@@ -5,6 +5,7 @@
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use crate::{Error, ErrorKind};
 
@@ -12,8 +13,8 @@ use crate::{Error, ErrorKind};
 const MAX_SMALL_INPUT: usize = 8 << 10;
 /// Maximum bytes that the work of [`RequestMemory::run_if_small`] may charge.
 const MAX_SMALL_WORK: usize = 1 << 20;
-/// Maximum total memory for parsing the regular expressions of one request, in bytes. Parsing cannot
-/// be interrupted, and this amount takes a few seconds at most.
+/// Maximum total memory for parsing the regular expressions of one request, in bytes. It limits the
+/// CPU time of requests that have no timeout to a few seconds.
 const MAX_REGEX_PARSING: usize = 1 << 30;
 
 /// The memory that one request uses. Clones share the account, and the reservation ends when the
@@ -32,6 +33,8 @@ struct Account {
     reserved: usize,
     /// The total of [`RequestMemory::charge_regex_parsing`], including refunded bytes.
     regex_parsing: usize,
+    /// The start and the length of the request's timeout.
+    timeout: Option<(Instant, Duration)>,
     resize: Box<dyn FnMut(usize) -> Result<(), Error> + Send>,
     refusal: Option<Error>,
 }
@@ -54,6 +57,7 @@ impl RequestMemory {
             used: 0,
             reserved: 0,
             regex_parsing: 0,
+            timeout: None,
             resize,
             refusal: None,
         };
@@ -93,9 +97,28 @@ impl RequestMemory {
         })
     }
 
+    /// Makes the compilation of regular expressions fail after `timeout` from now.
+    pub fn set_timeout(&self, timeout: Duration) {
+        if let Some(mut account) = self.account() {
+            account.timeout = Some((Instant::now(), timeout));
+        }
+    }
+
+    /// Checks the timeout before a step of a compilation, which cannot be interrupted.
+    pub(crate) fn check_timeout(&self) -> Result<(), Error> {
+        self.update(|account| match account.timeout {
+            Some((started, timeout)) if started.elapsed() > timeout => Err(Error::new(
+                ErrorKind::Timeout,
+                format!("compiling the regular expressions timed out after {timeout:?}"),
+            )),
+            _ => Ok(()),
+        })
+    }
+
     /// Charges the temporary memory for parsing one regular expression. The total is also limited,
     /// because it measures the CPU time.
     pub(crate) fn charge_regex_parsing(&self, bytes: usize) -> Result<(), Error> {
+        self.check_timeout()?;
         self.charge(bytes)?;
         self.update(|account| {
             account.regex_parsing = account.regex_parsing.saturating_add(bytes);

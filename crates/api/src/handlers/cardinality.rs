@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use axum::response::Response;
 use http::StatusCode;
 use serde::Serialize;
-use varve_model::{Error, ErrorKind, Matcher, RequestMemory, TimeRange};
+use varve_model::{Error, ErrorKind, Matcher, RequestMemory, TenantId, TimeRange};
 use varve_promql::parse::parse_metric_selector_within;
 use varve_service::{CardinalityQuery, QueryResponse};
 
@@ -33,7 +33,7 @@ type Reply = Result<Response, ApiError>;
 type Selector = Result<Option<Vec<Matcher>>, String>;
 
 pub(crate) async fn label_names(state: QueryState, Tenant(tenant): Tenant, form: Form) -> Reply {
-    let selector = parse_selector(&state, &form).await?;
+    let selector = parse_selector(&state, &tenant, &form).await?;
     match parse_query(&state, &form, selector) {
         Ok(query) => respond(&state.querier.label_names_cardinality(tenant, query).await?),
         Err(message) => Ok(invalid(message)),
@@ -41,7 +41,7 @@ pub(crate) async fn label_names(state: QueryState, Tenant(tenant): Tenant, form:
 }
 
 pub(crate) async fn label_values(state: QueryState, Tenant(tenant): Tenant, form: Form) -> Reply {
-    let selector = parse_selector(&state, &form).await?;
+    let selector = parse_selector(&state, &tenant, &form).await?;
     match parse_names(&form).and_then(|names| Ok((names, parse_query(&state, &form, selector)?))) {
         Ok((names, query)) => {
             respond(&state.querier.label_values_cardinality(tenant, names, query).await?)
@@ -51,7 +51,7 @@ pub(crate) async fn label_values(state: QueryState, Tenant(tenant): Tenant, form
 }
 
 pub(crate) async fn active_series(state: QueryState, Tenant(tenant): Tenant, form: Form) -> Reply {
-    match parse_selector(&state, &form).await? {
+    match parse_selector(&state, &tenant, &form).await? {
         Ok(Some(matchers)) => {
             let series =
                 state.querier.active_series(tenant, matchers, active_range(&state)).await?;
@@ -103,8 +103,12 @@ fn parse_query(
     Ok(CardinalityQuery { selector, access: Vec::new(), range, limit })
 }
 
-async fn parse_selector(state: &QueryState, form: &Form) -> Result<Selector, Error> {
-    let options = state.querier.parse_options();
+async fn parse_selector(
+    state: &QueryState,
+    tenant: &TenantId,
+    form: &Form,
+) -> Result<Selector, Error> {
+    let options = state.begin_parsing(tenant, form);
     let parse = |memory: &RequestMemory| {
         form.check_syntax().map_err(|error| error.message)?;
         let text = at_most_one("selector", form.all("selector"))?;

@@ -47,7 +47,7 @@ async fn series_query(
     let limit = form.limit()?;
     let (range, range_warning) = default_range(state, tenant, form)?.unzip();
     let range = range.or(form.range()?);
-    let options = state.querier.parse_options();
+    let options = state.begin_parsing(tenant, form);
     let selectors = form.selectors(&options).await?.map_err(invalid)?;
     let fetch_limit = if limit == 0 { 0 } else { limit.saturating_add(1) };
     let query = SeriesQuery { selectors, range, limit: fetch_limit, clusters: form.clusters()? };

@@ -85,6 +85,7 @@ impl<T> CompiledCache<T> {
         let mut nfa = first.clamp(MIN_NFA_BYTES, MAX_NFA_BYTES);
         let compiled = loop {
             let bytes = cost::of_compiled(nfa, *capture_groups);
+            memory.check_timeout()?;
             memory.charge(bytes)?;
             match build(nfa)? {
                 Some(engine) => {

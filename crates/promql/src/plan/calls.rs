@@ -9,8 +9,9 @@ use super::{
 };
 use crate::ast::{Call, Expr, ExprKind, RangeModifier, Span, VectorSelector};
 use crate::eval::functions::math;
-use varve_model::Error;
 use varve_model::rollup::Resolution;
+use varve_model::{Error, ErrorKind};
+use varve_runtime::Interrupt;
 
 /// Plans a function call.
 pub(super) fn call(
@@ -222,6 +223,7 @@ fn label_argument(expr: &Expr, role: &str, func: &str) -> Result<String, Error> 
 fn label_replace(arg: Node, strings: &[Expr]) -> Result<Op, Error> {
     let (replacement, src) = (string(&strings[1]), string(&strings[2]));
     let pattern = string(&strings[3]);
+    Interrupt::current().check().map_err(|e| Error::new(ErrorKind::Canceled, e.to_string()))?;
     let regex = varve_model::Replacer::new(&pattern);
     let Ok(regex) = regex else {
         let message = format!("invalid regular expression in label_replace(): {pattern}");

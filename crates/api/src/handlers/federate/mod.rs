@@ -59,7 +59,7 @@ async fn respond(
 ) -> Result<Response, ApiError> {
     let (state, Tenant(tenant), form) = (state?, tenant?, form?);
     form.check_syntax()?;
-    let options = state.querier.parse_options();
+    let options = state.begin_parsing(&tenant, &form);
     let mut selectors = form.any_selectors(&options).await?.map_err(ApiError::bad_data)?;
     // As in Prometheus, an empty selector `{}` selects nothing.
     selectors.retain(|matchers| !matchers.is_empty());

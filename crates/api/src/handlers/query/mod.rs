@@ -139,7 +139,7 @@ pub(crate) async fn exemplars(state: QueryState, Tenant(tenant): Tenant, form: F
     if range.end < range.start.saturating_add(1) {
         return Err(ApiError::bad_data("end timestamp must not be before start timestamp"));
     }
-    let expr = form.expression(&state.querier.parse_options()).await?;
+    let expr = form.expression(&state.begin_parsing(&tenant, &form)).await?;
     let expr = expr.map_err(|e| ApiError::bad_data(e.to_string()))?;
     let selectors: Vec<_> = expr.selectors().iter().map(|s| s.matchers.clone()).collect();
     if selectors.is_empty() {

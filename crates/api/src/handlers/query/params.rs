@@ -2,7 +2,7 @@
 //!
 //! Parameters are validated in the same order as in Prometheus, so both report the same error.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use http::HeaderMap;
 use varve_model::rollup::Resolution;
@@ -99,7 +99,15 @@ impl QueryParams<'_> {
         let max_source_resolution = self.max_source_resolution()?;
         let limits = request_limits(self.state.querier.query_limits(self.tenant), form)?;
         self.cost()?;
+        let (started, allowed) =
+            (Instant::now(), timeout.unwrap_or(Duration::MAX).min(limits.duration));
+        form.scope.memory().set_timeout(allowed);
         let expr = expression(self.state, form).await?;
+        // Parsing counts toward the timeout. Whole seconds keep the error message readable.
+        let timeout = match started.elapsed().as_secs() {
+            0 => timeout,
+            seconds => Some(allowed.saturating_sub(Duration::from_secs(seconds))),
+        };
         let stats = match form.get("stats") {
             "" => Stats::None,
             "all" => Stats::All,

@@ -3,7 +3,7 @@
 
 use axum::response::Response;
 use serde_json::{Value, json};
-use varve_model::{DAY_MS, METRIC_NAME, TimeRange};
+use varve_model::{DAY_MS, METRIC_NAME, TenantId, TimeRange};
 use varve_service::{
     BroadSelector, StorageUsage, UnusedMetrics, UnusedMetricsQuery, UsageQuery, ValueUsage,
 };
@@ -29,7 +29,7 @@ pub(crate) async fn usage(
     form: Form,
 ) -> Result<Response, ApiError> {
     form.check_syntax()?;
-    let query = parse_query(&state, &form).await?;
+    let query = parse_query(&state, &tenant, &form).await?;
     let result = state.querier.usage(tenant, query).await?;
     Ok(query_success(result, |out, usage| out.push_str(&usage_json(usage).to_string())))
 }
@@ -41,7 +41,8 @@ pub(crate) async fn unused_metrics(
     form: Form,
 ) -> Result<Response, ApiError> {
     form.check_syntax()?;
-    let usage = UsageQuery { by: METRIC_NAME.to_owned(), ..parse_query(&state, &form).await? };
+    let usage =
+        UsageQuery { by: METRIC_NAME.to_owned(), ..parse_query(&state, &tenant, &form).await? };
     let period_ms = positive_ms("period", form.get("period"))?.unwrap_or(DEFAULT_PERIOD_MS);
     let since_ms = state.clock.now_ms().saturating_sub(period_ms);
     let result = state.admin.unused_metrics(tenant, UnusedMetricsQuery { usage, since_ms }).await?;
@@ -72,7 +73,11 @@ fn positive_ms(name: &'static str, text: &str) -> Result<Option<i64>, ApiError> 
     }
 }
 
-async fn parse_query(state: &QueryState, form: &Form) -> Result<UsageQuery, ApiError> {
+async fn parse_query(
+    state: &QueryState,
+    tenant: &TenantId,
+    form: &Form,
+) -> Result<UsageQuery, ApiError> {
     let limit = tsdb::limit(form)?;
     let end = form.time("end")?.unwrap_or_else(|| state.clock.now_ms());
     let start = form.time("start")?.unwrap_or_else(|| end.saturating_sub(DEFAULT_RANGE_MS));
@@ -84,7 +89,7 @@ async fn parse_query(state: &QueryState, form: &Form) -> Result<UsageQuery, ApiE
         "" => METRIC_NAME.to_owned(),
         name => label_name(name),
     };
-    let mut selectors = form.any_selectors(&state.querier.parse_options()).await?;
+    let mut selectors = form.any_selectors(&state.begin_parsing(tenant, form)).await?;
     let matchers = match &mut selectors {
         Ok(all) if all.len() > 1 => {
             return Err(ApiError::parameter("match[]", "at most one selector is allowed"));
