@@ -23,6 +23,7 @@ mod listing;
 mod metric_uses;
 mod metrics;
 mod problems;
+mod reload;
 mod removed;
 mod rule_quota;
 mod ruler;

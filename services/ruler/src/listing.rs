@@ -32,7 +32,8 @@ pub trait BuiltinGroup: Send + Sync {
 
 impl Ruler {
     /// Returns the tenant's groups that this node evaluates. Handles the `Groups` RPC.
-    pub fn local_groups(&self, tenant: &TenantId) -> GroupsResponse {
+    pub async fn local_groups(&self, tenant: &TenantId) -> GroupsResponse {
+        self.changes_applied(tenant).await;
         let mut runners = self.supervisor.runners();
         runners.retain(|runner| runner.group().key.tenant == *tenant);
         let groups = runners.iter().map(|runner| RuleGroup::from(&**runner)).collect();
@@ -52,14 +53,16 @@ impl Ruler {
                 let message = "the ruler is still loading its rules";
                 return Err(Error::new(ErrorKind::Unavailable, message));
             }
+            self.changes_applied(tenant).await;
             let known = self.shared.groups();
             let others = self.other_rulers();
             let requests = others.iter().map(|address| self.remote_groups(address, tenant, false));
-            let remote = join_all(requests).await.into_iter().filter_map(|response| {
+            let (remote, local) = (join_all(requests).await, self.local_groups(tenant).await);
+            let remote = remote.into_iter().filter_map(|response| {
                 response.inspect_err(|error| tracing::debug!(%error, "failed to fetch groups")).ok()
             });
             let (mut groups, mut builtin) = (Vec::new(), None);
-            for response in remote.chain([self.local_groups(tenant)]) {
+            for response in remote.chain([local]) {
                 groups.extend(response.groups);
                 builtin = response.builtin.or(builtin);
             }

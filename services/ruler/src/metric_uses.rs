@@ -14,6 +14,7 @@ impl Ruler {
     /// # Errors
     /// Returns `Unavailable` until this ruler has loaded all rules.
     pub async fn rule_queries(&self, tenant: &TenantId) -> Result<Vec<String>, Error> {
+        self.changes_applied(tenant).await;
         let cache = self.discovery.lock().await;
         if !cache.has_succeeded {
             return Err(Error::new(

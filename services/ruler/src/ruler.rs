@@ -15,11 +15,9 @@ use varve_bucket::Bucket;
 use varve_cluster::{Pool, RoleMembersFn};
 use varve_model::{TenantId, TimeRanges};
 use varve_ruler_state::StateStore;
-use varve_runtime::cpu::CpuShare;
 use varve_runtime::memory::{MemoryPool, MemoryUse};
 use varve_runtime::{Clock, FairSemaphore, RateLimitedLog, ShutdownToken, Watchdog};
 use varve_service::{Caller, MemberLabel, Progress, Querier, TenantRegistry, Writer};
-use varve_wire::v1::ReloadRequest;
 
 use crate::checkpoint::Checkpoints;
 use crate::discovery::{DiscoveryCache, ForEachValues, Groups};
@@ -27,6 +25,7 @@ use crate::group::{AlertQuota, Shared};
 use crate::kubernetes::Selection;
 use crate::late::FederatedProgress;
 use crate::metrics::Metrics;
+use crate::reload::Changes;
 use crate::removed::DeletedGroups;
 use crate::rules::{MetadataFeatures, RuleGraph};
 use crate::source_access::SourceAccess;
@@ -41,8 +40,6 @@ const LONGEST_ROUND: Duration = Duration::from_secs(600);
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// Time for which the first synchronization waits for the uploaded rules.
 const UPLOADED_WAIT: Duration = Duration::from_secs(3);
-/// Time for which a reload waits for the first synchronization.
-const STARTUP_WAIT: Duration = Duration::from_secs(15);
 
 /// The dependencies of a [`Ruler`].
 pub struct Deps {
@@ -104,6 +101,7 @@ pub struct Ruler {
     pub(crate) knows_all_groups: AtomicBool,
     pub(crate) supervisor: Supervisor,
     pub(crate) uploaded: Uploaded,
+    pub(crate) changes: watch::Sender<Changes>,
     /// The locks of the tenants that have uploads or deletions in flight.
     pub(crate) upload_locks: Mutex<BTreeMap<TenantId, Arc<tokio::sync::Mutex<()>>>>,
     /// The progress of the senders of all clusters, if queries read other clusters.
@@ -166,6 +164,7 @@ pub fn start(config: Config, deps: Deps) -> Result<Ruler, String> {
         supervisor: Supervisor::new(Arc::clone(&shared)),
         shared,
         uploaded: Uploaded::new(deps.bucket.clone(), Arc::clone(&deps.store)),
+        changes: watch::Sender::default(),
         upload_locks: Mutex::default(),
         federated_progress,
         deps,
@@ -188,7 +187,7 @@ impl Ruler {
                 let _ = self.shared.progress.clone().wait_for(Option::is_some).await;
                 let watchdog = Watchdog::start("rule_sync", SYNC_INTERVAL, LONGEST_ROUND);
                 loop {
-                    self.sync_groups().await;
+                    self.sync_groups(&mut *self.discovery.lock().await).await;
                     watchdog.completed();
                     sleep(SYNC_INTERVAL).await;
                 }
@@ -202,23 +201,10 @@ impl Ruler {
                 self.check_duplicates(),
             );
             shutdown.token().run_until_cancelled(Box::pin(work)).await;
+            // Cancel the scheduled synchronizations.
+            self.changes.send_modify(|changes| changes.set_applied(u64::MAX));
+            self.uploaded.save_changes();
             self.supervisor.shut_down().await;
-        })
-    }
-
-    /// Reads the changed groups from the bucket and applies them before returning. Handles the
-    /// `Reload` RPC. The work counts toward the CPU share of their tenant.
-    pub fn reload<'a>(&'a self, change: &'a ReloadRequest) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            if self.deps.has_role {
-                let share = CpuShare::of(&change.tenant);
-                share.turn().await;
-                share.measure(self.uploaded.refresh_changed(change)).await;
-                if timeout(STARTUP_WAIT, self.shared.ready()).await.is_ok() {
-                    share.turn().await;
-                    share.measure(self.sync_groups()).await;
-                }
-            }
         })
     }
 
@@ -232,11 +218,12 @@ impl Ruler {
     }
 
     /// Discovers the groups, and starts, updates and ends them accordingly.
-    async fn sync_groups(&self) {
-        let mut cache = self.discovery.lock().await;
-        let previous = self.shared.groups();
-        let groups = self.discover(&mut cache, ForEachValues::Current).await;
+    pub(crate) async fn sync_groups(&self, cache: &mut DiscoveryCache) {
+        let (previous, newest) = (self.shared.groups(), self.changes.borrow().newest);
+        self.uploaded.save_changes();
+        let groups = self.discover(cache, ForEachValues::Current).await;
         self.apply(Arc::clone(&groups)).await;
+        self.changes.send_modify(|changes| changes.set_applied(newest));
         self.shared.is_ready.send_replace(true);
         self.knows_all_groups.store(cache.has_succeeded, Ordering::Release);
         let mut deleted = self.deleted.lock().await;

@@ -72,7 +72,7 @@ impl Ruler {
             drop(exclusive);
             self.reload_others(&changed).await;
         });
-        // Encoding and compiling a large group must not delay other tasks.
+        // Encoding and decoding a large group must not delay other tasks.
         let change = poll_fn(move |context| block_in_place(|| change.as_mut().poll(context)));
         let task = tokio::spawn(trace::inherit(change));
         let aborted = || Error::new(ErrorKind::Internal, "failed to change rules: task aborted");

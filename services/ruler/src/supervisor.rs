@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{join_all, join3};
@@ -26,6 +27,8 @@ pub(crate) struct Supervisor {
     tasks: Mutex<BTreeMap<GroupKey, GroupTask>>,
     /// The lock that serializes calls of [`Self::assign`].
     assigning: tokio::sync::Mutex<()>,
+    /// Set at shutdown, after which no task starts.
+    is_shut_down: AtomicBool,
 }
 
 struct GroupTask {
@@ -36,7 +39,12 @@ struct GroupTask {
 
 impl Supervisor {
     pub(crate) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, tasks: Mutex::default(), assigning: tokio::sync::Mutex::default() }
+        Self {
+            shared,
+            tasks: Mutex::default(),
+            assigning: tokio::sync::Mutex::default(),
+            is_shut_down: AtomicBool::new(false),
+        }
     }
 
     /// Returns the runners of the groups that this node evaluates.
@@ -80,7 +88,10 @@ impl Supervisor {
             let restore =
                 |group: &Arc<Group>| GroupRunner::restore(&self.shared, group, rulers.term);
             let runners: Vec<_> = new.into_iter().map(restore).collect();
-            self.tasks.lock().extend(runners.into_iter().map(GroupTask::spawn));
+            let mut tasks = self.tasks.lock();
+            if !self.is_shut_down.load(Ordering::Acquire) {
+                tasks.extend(runners.into_iter().map(GroupTask::spawn));
+            }
         }
         self.shared.clear_state_cache();
         self.shared.metrics.groups.set(self.tasks.lock().len() as i64);
@@ -134,6 +145,7 @@ impl Supervisor {
 
     /// Stops all tasks, and saves the state of their groups on disk and in the bucket.
     pub(crate) async fn shut_down(&self) {
+        self.is_shut_down.store(true, Ordering::Release);
         let tasks = std::mem::take(&mut *self.tasks.lock());
         stop(tasks.into_values().collect()).await;
         self.shared.checkpoints.save(&self.shared.store, self.shared.clock.now_ms());

@@ -6,6 +6,7 @@
 
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -30,6 +31,8 @@ pub(crate) struct Uploaded {
     store: Arc<StateStore>,
     /// The groups, and the version of the copy that they equal or supersede.
     current: Mutex<Option<(Arc<UploadedGroups>, i64)>>,
+    /// Whether the groups have changes that [`Self::save_changes`] has yet to add to the copy.
+    has_unsaved_changes: AtomicBool,
     /// The outcome of the last read, or `None` until the first read has finished.
     /// A successful read has one error message for each invalid object.
     outcome: watch::Sender<Option<Result<Vec<String>, String>>>,
@@ -44,7 +47,13 @@ struct Replica<'a> {
 impl Uploaded {
     pub(crate) fn new(bucket: Bucket, store: Arc<StateStore>) -> Self {
         let bucket = tokio::sync::Mutex::new(RuleStore::new(bucket));
-        Self { bucket, store, current: Mutex::default(), outcome: watch::Sender::new(None) }
+        Self {
+            bucket,
+            store,
+            current: Mutex::default(),
+            has_unsaved_changes: AtomicBool::new(false),
+            outcome: watch::Sender::new(None),
+        }
     }
 
     /// Returns the newest known groups, or `None` if neither the bucket nor a copy has been read.
@@ -53,6 +62,7 @@ impl Uploaded {
         let (mut current, version) = (self.current.lock(), self.store.version(OBJECT));
         // The writer of a copy may have missed a change, so a readable bucket takes precedence.
         if !is_read
+            && !self.has_unsaved_changes.load(Ordering::Acquire)
             && current.as_ref().is_none_or(|(_, known)| *known < version)
             && let Some(copy) = self.copy()
         {
@@ -73,6 +83,9 @@ impl Uploaded {
 
     /// Returns the copy of another ruler if it differs from the groups in effect and from `refuted`.
     fn other_copy(&self, refuted: Option<&UploadedGroups>) -> Option<UploadedGroups> {
+        if self.has_unsaved_changes.load(Ordering::Acquire) {
+            return None;
+        }
         let (mut current, version) = (self.current.lock(), self.store.version(OBJECT));
         let (groups, known) = current.as_mut().filter(|(_, known)| *known < version)?;
         let other = self.copy().filter(|copy| *copy != **groups && Some(copy) != refuted);
@@ -128,17 +141,32 @@ impl Uploaded {
         ReloadRequest { tenant, namespace, groups: names }: &ReloadRequest,
     ) -> Result<(), Error> {
         let tenant = TenantId::new(tenant).map_err(|e| Error::invalid(e.to_string()))?;
-        let key = (tenant, namespace.clone());
-        let mut all = Arc::unwrap_or_clone(self.groups().unwrap_or_default());
-        let mut groups = all.remove(&key).unwrap_or_default();
+        let mut changed = Vec::new();
         for name in names {
-            groups.retain(|group| group.name != *name);
-            groups.extend(bucket.read_group(&key.0, namespace, name).await?);
+            changed.push((name, bucket.read_group(&tenant, namespace, name).await?));
         }
-        groups.sort_by(|a, b| a.name.cmp(&b.name));
+        let (key, mut current) = ((tenant, namespace.clone()), self.current.lock());
+        let all = Arc::make_mut(&mut current.get_or_insert_default().0);
+        let mut groups = all.remove(&key).unwrap_or_default();
+        for (name, group) in changed {
+            let at = groups.partition_point(|group| group.name < *name);
+            let is_known = groups.get(at).is_some_and(|group| group.name == *name);
+            groups.splice(at..at + usize::from(is_known), group);
+        }
         all.extend((!groups.is_empty()).then_some((key, groups)));
-        self.save(all);
+        self.has_unsaved_changes.store(true, Ordering::Release);
         Ok(())
+    }
+
+    /// Adds the changes that [`Self::refresh_changed`] has read to the copy. Does nothing while a
+    /// read is in progress.
+    pub(crate) fn save_changes(&self) {
+        if self.has_unsaved_changes.load(Ordering::Acquire)
+            && let Ok(_no_read) = self.bucket.try_lock()
+            && let Some(groups) = self.groups()
+        {
+            self.save(groups);
+        }
     }
 
     fn report(&self, bucket: &RuleStore, outcome: Result<(), Error>) {
@@ -155,7 +183,7 @@ impl Uploaded {
             && groups.keys().any(|(tenant, _)| is_purged(tenant))
         {
             Arc::make_mut(&mut groups).retain(|(tenant, _), _| !is_purged(tenant));
-            self.save(Arc::unwrap_or_clone(groups));
+            self.save(groups);
         }
     }
 
@@ -163,19 +191,25 @@ impl Uploaded {
     fn replace(&self, groups: UploadedGroups) {
         let version = self.store.version(OBJECT);
         match self.copy().unwrap_or_default() == groups {
-            true => *self.current.lock() = Some((Arc::new(groups), version)),
-            false => self.save(groups),
+            true => self.set_saved(Arc::new(groups), version),
+            false => self.save(Arc::new(groups)),
         }
     }
 
+    fn set_saved(&self, groups: Arc<UploadedGroups>, version: i64) {
+        *self.current.lock() = Some((groups, version));
+        self.has_unsaved_changes.store(false, Ordering::Release);
+    }
+
     /// Puts `groups` into effect, and replaces the copy.
-    fn save(&self, groups: UploadedGroups) {
+    fn save(&self, groups: Arc<UploadedGroups>) {
         let entries = groups
             .iter()
             .map(|((tenant, name), groups)| (tenant.to_string(), name.clone(), Cow::from(groups)));
         let replica = Replica { namespaces: entries.collect() };
         let version = self.store.put(OBJECT, &replica, Upload::Never);
-        *self.current.lock() = Some((Arc::new(groups), version));
+        drop(replica);
+        self.set_saved(groups, version);
     }
 
     /// Reads the groups periodically, and soon after a failed read or a lost notification. Never

@@ -31,6 +31,12 @@ async fn write(world: &World, name: &str) -> ReloadRequest {
     ReloadRequest { tenant: tenant.to_string(), namespace: "ns".to_owned(), groups: vec![name] }
 }
 
+/// Reads a change and saves it, as a reload and its synchronization do.
+async fn reload(uploaded: &Uploaded, change: &ReloadRequest) {
+    uploaded.refresh_changed(change).await;
+    uploaded.save_changes();
+}
+
 fn names(uploaded: &Uploaded) -> String {
     uploaded.groups().unwrap().values().flatten().map(|group| group.name.as_str()).collect()
 }
@@ -43,7 +49,7 @@ async fn each_ruler_reads_only_the_changed_group() {
         let change = write(&world, name).await;
         world.bucket.take_log();
         for ruler in &rulers {
-            ruler.refresh_changed(&change).await;
+            reload(ruler, &change).await;
             assert_eq!(names(ruler), expected);
         }
         world.run(1).await;
@@ -54,14 +60,37 @@ async fn each_ruler_reads_only_the_changed_group() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn changes_are_saved_together_and_survive_a_failed_read() {
+    let world = World::new(2, Groups::default());
+    let [first, second] = [follow(&world, 1).await, follow(&world, 2).await];
+    let store = Arc::clone(&world.shared(1).store);
+    let version = store.version("uploaded.json");
+    let changes = [write(&world, "b").await, write(&world, "a").await];
+    for change in &changes {
+        first.refresh_changed(change).await;
+    }
+    assert_eq!(store.version("uploaded.json"), version);
+
+    // The copy of the second ruler is newer, but lacks a change.
+    reload(&second, &changes[0]).await;
+    world.bucket.outage(true);
+    first.refresh().await;
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(names(&first), "ab");
+    world.bucket.outage(false);
+    world.run(2).await;
+    assert_eq!([names(&first), names(&second)], ["ab", "ab"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn lost_notification_removes_no_group_and_is_repaired() {
     let world = World::new(2, Groups::default());
     let [first, second] = [follow(&world, 1).await, follow(&world, 2).await];
-    first.refresh_changed(&write(&world, "a").await).await;
+    reload(&first, &write(&world, "a").await).await;
     let change = write(&world, "b").await;
-    first.refresh_changed(&change).await;
+    reload(&first, &change).await;
     sleep(Duration::from_millis(10)).await;
-    second.refresh_changed(&change).await;
+    reload(&second, &change).await;
     for _ in 0..300 {
         assert_eq!(names(&first), "ab");
         sleep(Duration::from_millis(100)).await;
@@ -69,7 +98,7 @@ async fn lost_notification_removes_no_group_and_is_repaired() {
     assert_eq!(names(&second), "ab");
 
     // Without the bucket, the copy replaces the notification.
-    first.refresh_changed(&write(&world, "c").await).await;
+    reload(&first, &write(&world, "c").await).await;
     world.bucket.outage(true);
     world.run(5).await;
     assert_eq!(names(&second), "abc");
@@ -79,7 +108,7 @@ async fn lost_notification_removes_no_group_and_is_repaired() {
 async fn rulers_that_disagree_about_an_invalid_object_stop_listing() {
     let world = World::new(2, Groups::default());
     let first = follow(&world, 1).await;
-    first.refresh_changed(&write(&world, "a").await).await;
+    reload(&first, &write(&world, "a").await).await;
     let path = paths::rules().join("anonymous").join("ns").join("a");
     world.shared(1).bucket.put(&path, "damaged".into()).await.unwrap();
     world.run(1).await;

@@ -241,7 +241,7 @@ impl v1::ruler_server::Ruler for RulerServices {
         &self,
         request: Request<v1::GroupsRequest>,
     ) -> Result<Response<v1::GroupsResponse>, Status> {
-        Ok(Response::new(self.ruler.local_groups(&tenant(request)?)))
+        Ok(Response::new(self.ruler.local_groups(&tenant(request)?).await))
     }
 
     async fn all_groups(
