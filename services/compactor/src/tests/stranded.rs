@@ -131,7 +131,8 @@ async fn block_of_an_interrupted_import_is_never_committed() {
 async fn damaged_stranded_block_stays_and_delays_no_other_block() {
     let fixture = Fixture::new();
     fixture.ship(WINDOW_MS).await;
-    let damaged = upload(&fixture, "prod").await;
+    let cut = CutKey { partition: 0, window_end: 2 * WINDOW_MS, cut: 1 };
+    let damaged = upload_replica(&fixture, cut, 0, &[(up("prod"), 1..100)]).await;
     for (name, file) in &damaged.files {
         let path = paths::block_file(&TenantId::anonymous(), damaged.id, name);
         fixture.catalog().bucket().put(&path, vec![0; file.size as usize].into()).await.unwrap();
