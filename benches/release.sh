@@ -4,7 +4,7 @@
 # Usage: benches/release.sh VARVE_BINARY [BENCHMARK...]
 #
 # benches/README.md lists the prerequisites. Each benchmark writes its report to
-# benches/results/<version>/<benchmark>. If a benchmark fails, the remaining benchmarks still run.
+# benches/results/<benchmark>. If a benchmark fails, the remaining benchmarks still run.
 #
 #   BASELINE            The binary of the previous release, which becomes another peer.
 #   VARVE_SCRAPE_DATA   A file of recorded scrapes for `bytes`, `chunk` and `rollup`.
@@ -103,7 +103,7 @@ version=$("$varve" --version | cut -d ' ' -f 2)
 temp=target/cost/$(sha256sum "$varve" | cut -c -12)
 peers=$PWD/target/peers status=0
 for benchmark in "${@:-${all[@]}}"; do
-  results=benches/results/$version/$benchmark SECONDS=0
+  results=benches/results/$benchmark SECONDS=0
   mkdir -p "$results"
   if run "$benchmark"; then
     echo "== $benchmark finished in $SECONDS s"

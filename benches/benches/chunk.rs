@@ -2,7 +2,7 @@
 //!
 //! `VARVE_SCRAPE_DATA=scrape-1s.bin.xz cargo bench -p varve-benches --bench chunk` prints two
 //! tables. The first measures the codec alone. The second measures the read path, from the
-//! compressed pages of a block to the samples of each series. Results are in `results/0.1.0/chunk`.
+//! compressed pages of a block to the samples of each series. Results are in `results/chunk`.
 #![allow(clippy::print_stdout)]
 
 use std::collections::HashMap;

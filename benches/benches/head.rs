@@ -3,7 +3,6 @@
 //!
 //! `cargo bench -p varve-benches --bench head -- --series 1000000` fills one partition. It then
 //! sends a small append every few milliseconds during each operation, and prints the latencies.
-//! Results are in `results/0.1.0/head`.
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
 
 use std::collections::BTreeMap;

@@ -2,7 +2,7 @@
 //!
 //! `VARVE_SCRAPE_DATA=scrape-1s.bin.xz cargo bench -p varve-benches --bench rollup` prints the file
 //! sizes of a raw block and of its rollups at both resolutions. The 1 s recording is stretched to a
-//! 30 s interval, so 32 minutes become 16 hours. Results are in `results/0.2.0/rollup`.
+//! 30 s interval, so 32 minutes become 16 hours. Results are in `results/rollup.md`.
 #![allow(clippy::print_stdout)]
 
 use std::collections::BTreeSet;
