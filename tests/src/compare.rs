@@ -2,7 +2,7 @@
 //!
 //! Two results are equal if they have the same series and timestamps, and their values match within
 //! a relative tolerance of 1e-12. Series order is ignored.
-//! docs/decisions/0006-query-result-equality.md explains why values are not compared bit for bit.
+//! docs/design/queries.md explains why values are not compared bit for bit.
 
 use serde_json::Value;
 

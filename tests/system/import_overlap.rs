@@ -512,7 +512,8 @@ fn second_replica_is_refused_for_the_expired_windows_that_it_cannot_complete() {
 }
 
 /// Each of the two gaps of server A contains one more scrape of server B than server A has missed.
-/// Without either outer scrape, a step of 1.5 intervals would remain, which is a gap (decision 25).
+/// Without either outer scrape, a step of 1.5 intervals would remain, which is a gap
+/// (docs/design/ha-pairs.md).
 #[test]
 fn replica_at_half_an_interval_adds_one_sample_per_gap() {
     import_replicas_after_expiry(INTERVAL / 2, 302);

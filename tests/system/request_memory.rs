@@ -1,4 +1,4 @@
-//! Tests that the memory for parsing a request is limited (decision 63).
+//! Tests that the memory for parsing a request is limited (docs/design/isolation.md).
 //!
 //! The limits are low, so that small and harmless requests reach them.
 

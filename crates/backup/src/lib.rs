@@ -1,4 +1,5 @@
-//! Snapshots of a bucket, and restores from snapshots and from plain copies (decision 92).
+//! Snapshots of a bucket, and restores from snapshots and from plain copies
+//! (docs/design/catalog.md).
 //!
 //! A *snapshot* consists of one catalog version per tenant, the blocks of these versions, and the
 //! rules and other state objects. A *backup* is a bucket or directory with snapshots, which share

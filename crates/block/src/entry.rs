@@ -179,7 +179,8 @@ impl BlockEntry {
     }
 
     /// Returns whether this is an *imported rollup*: downsampled data of another system, which no
-    /// raw block can replace. Imported rollups may overlap any other block (decision 88).
+    /// raw block can replace. Imported rollups may overlap any other block
+    /// (docs/design/rollups.md).
     pub fn is_imported_rollup(&self) -> bool {
         self.provenance.source_hash().is_some()
     }

@@ -3,7 +3,7 @@
 //! Silence does not reveal whether the other nodes are running. The node therefore needs evidence,
 //! either from their reports or from an object that the controller rewrites in the bucket. If it has
 //! lost the bucket too, it yields only to a node with a lower ID, so that one node remains ready.
-//! See docs/decisions/0066-relays-and-isolation.md.
+//! See docs/design/replication.md.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! A link is broken if its target responds through a relay, but neither on the link's connection
 //! nor on a new one. A target that is merely slow or stopped fails that test, so its calls are not
-//! disturbed. See docs/decisions/0066-relays-and-isolation.md.
+//! disturbed. See docs/design/replication.md.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The memory account of one request (decision 63).
+//! The memory account of one request (docs/design/isolation.md).
 //!
 //! Code that expands the input of a client charges the account before it allocates. The account
 //! enforces a limit per request, and reserves the charged bytes from a pool that all requests share.

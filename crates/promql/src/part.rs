@@ -2,7 +2,7 @@
 //!
 //! A part is an ordinary [`Query`](crate::engine::Query) with the text of the whole query, so its
 //! annotations have the right positions. It can be cached, split by day and sharded like any other
-//! query (decision 80).
+//! query (docs/design/federation.md).
 
 use std::fmt;
 use std::sync::Arc;

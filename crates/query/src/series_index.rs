@@ -1,4 +1,4 @@
-//! Matches the series of heads and blocks with each other (design decision 78).
+//! Matches the series of heads and blocks with each other (docs/design/queries.md).
 //!
 //! The index of a select maps the series IDs of every source to ranks in one sorted table of label
 //! sets. The next select with the same selector reuses the index, and receives labels only for

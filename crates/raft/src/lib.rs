@@ -15,7 +15,7 @@
 //! transfers start (`liveness.rs`).
 //!
 //! The membership of a group never changes and no snapshot is ever transferred. A partition that
-//! moves or needs repair gets a new group instead (decisions 17 and 23).
+//! moves or needs repair gets a new group instead (docs/design/replication.md).
 
 mod calls;
 mod config;

@@ -9,7 +9,7 @@
 //! | The other rulers | A handover during a bucket outage | `peers` |
 //! | The bucket | The loss of all rulers | `bucket` |
 //!
-//! `docs/decisions/0057-replicated-ruler-state.md` gives the reasons.
+//! `docs/design/rules.md` gives the reasons.
 
 mod bucket;
 mod local;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 /// For each `#[async_trait]` method, rustc proves again that all types that are reachable from
 /// `self` are `Sync`. That takes up to half a second per method if a role or a foyer cache is
 /// reachable. The proof ends at this pointer, for the price of one indirect call per access.
-/// See docs/decisions/0014-build-time.md.
+/// See docs/development/builds.md.
 pub struct Opaque<T>(Arc<dyn Borrow<T> + Send + Sync>);
 
 impl<T: Send + Sync + 'static> Opaque<T> {

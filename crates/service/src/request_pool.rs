@@ -1,4 +1,5 @@
-//! The memory and the CPU time that the public APIs spend on parsing requests (decision 63).
+//! The memory and the CPU time that the public APIs spend on parsing requests
+//! (docs/design/isolation.md).
 
 use varve_model::{Error, ErrorKind, RequestMemory};
 use varve_runtime::config::ByteSize;

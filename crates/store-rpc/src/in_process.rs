@@ -1,6 +1,6 @@
 //! Direct reads from an ingester or store-gateway that runs in the querier's own process. Series
-//! are passed by value, without protobuf encoding (design decision 12). Sources in other processes
-//! send [`frames`] instead.
+//! are passed by value, without protobuf encoding (docs/design/queries.md). Sources in other
+//! processes send [`frames`] instead.
 //!
 //! [`frames`]: crate::frames
 

@@ -1,7 +1,7 @@
 //! Export of traces over OTLP, CPU profiles and process metrics.
 //!
 //! The other crates create spans through [`varve_runtime::trace`]. This crate connects them to the
-//! OpenTelemetry SDK. See docs/decisions/0043-tracing-and-profiling.md.
+//! OpenTelemetry SDK. See docs/design/processes.md.
 
 mod export;
 #[cfg(not(target_os = "linux"))]

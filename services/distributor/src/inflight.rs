@@ -1,4 +1,4 @@
-//! The memory of in-flight write requests (decision 63).
+//! The memory of in-flight write requests (docs/design/isolation.md).
 //!
 //! A request that needs more than half of `max_inflight_bytes` moves to a second pool, which holds
 //! one request at a time. Such a request therefore neither waits for the ordinary requests nor

@@ -108,7 +108,7 @@ impl GrpcPartitions {
     }
 
     /// Sets the ingester that runs in this process. Appends to that ingester are direct function
-    /// calls instead of gRPC requests. See docs/decisions/0012-in-process-selects.md.
+    /// calls instead of gRPC requests. See docs/design/queries.md.
     #[must_use]
     pub fn with_in_process(self, own: Option<Arc<LocalIngester>>) -> Self {
         Self { own, ..self }

@@ -3,7 +3,7 @@
 //! Each push is saved as an object in the bucket and written as samples. A finished job cannot be
 //! scraped, so its samples are written again every minute with the current timestamp. One node with
 //! the ruler role, called the *owner*, performs these *rewrites* for all groups. Nodes communicate
-//! only through the bucket (decision 30).
+//! only through the bucket (docs/design/write-path.md).
 
 mod change;
 mod format;

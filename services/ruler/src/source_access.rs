@@ -1,4 +1,4 @@
-//! Determines whether a group may read its source tenants (decision 83).
+//! Determines whether a group may read its source tenants (docs/design/rules.md).
 //!
 //! Every query repeats the check, so a changed limit or a deleted tenant takes effect without a reload.
 

@@ -3,7 +3,7 @@
 //! Every ruler polls all distributors into its own `table` of senders, from which its rules learn
 //! which senders are behind. One ruler (the owner) also evaluates the built-in alerts, serves the
 //! sender list, and saves the table so that it is known after an outage.
-//! `docs/decisions/0056-rules-follow-senders.md` gives the reasons.
+//! `docs/design/rules.md` gives the reasons.
 //!
 //! | Alert | Condition | Module |
 //! |---|---|---|

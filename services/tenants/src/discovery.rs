@@ -4,7 +4,8 @@
 //! directory lets a process admit existing tenants while the bucket and the other nodes are
 //! unavailable. Only its deletion removes a tenant.
 //!
-//! Listings are expensive, so one node lists the bucket for the whole cluster (decision 67).
+//! Listings are expensive, so one node lists the bucket for the whole cluster
+//! (docs/design/replication.md).
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Limits the number of tenants, reports their usage and deletes them (decision 45).
+//! Limits the number of tenants, reports their usage and deletes them (docs/design/catalog.md).
 //!
 //! Every process runs a [`TenantManager`]. It exports the process's share of the usage, serves the
 //! API by summing the shares of all nodes, and enforces the deletions that are recorded in the

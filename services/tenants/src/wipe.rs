@@ -1,4 +1,4 @@
-//! Wipes the cached data of purged tenants from this process (decision 71).
+//! Wipes the cached data of purged tenants from this process (docs/design/catalog.md).
 //!
 //! The data directory stores the records that the last check has handled. A process that was down
 //! during a purge therefore wipes its caches after its start, even if the name was restored since.

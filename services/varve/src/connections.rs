@@ -1,5 +1,5 @@
 //! The shares of the open file limit and of the memory that the connections of each listener may
-//! use (decision 74).
+//! use (docs/design/isolation.md).
 //!
 //! Connections get only part of the open file limit, so that disk I/O continues when many clients
 //! connect.

@@ -2,7 +2,7 @@
 //!
 //! The operating system accounts the CPU time of a test's servers to the test's process. The runner
 //! can therefore report the cost of each test, and hold each tier to a budget. `tests/run.sh` builds
-//! the test programs and starts the runner. See docs/decisions/0089-test-tiers.md.
+//! the test programs and starts the runner. See docs/development/builds.md.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "the runner prints a report")]
 
 mod config;

@@ -2,7 +2,7 @@
 //!
 //! The comparison covers the status, the error and its type, the result, its order where PromQL
 //! guarantees one, and warnings and infos with their positions.
-//! docs/decisions/0006-query-result-equality.md defines when values are equal.
+//! docs/design/queries.md defines when values are equal.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! The memory and the parsing capacity of one request other than a write (decision 63).
+//! The memory and the parsing capacity of one request other than a write
+//! (docs/design/isolation.md).
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -2,7 +2,7 @@
 //!
 //! The frames are decoded directly into the result. The decoder therefore allocates no window,
 //! whatever size a frame requests, and the result is the only memory that grows with the input.
-//! See docs/decisions/0098-zstd-remote-write.md.
+//! See docs/design/processes.md.
 
 use varve_model::{Error, ErrorKind, RequestMemory, TenantId};
 use varve_service::decode_message;

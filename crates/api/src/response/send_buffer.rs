@@ -1,4 +1,5 @@
-//! Reserves request memory for the parts of a response that have not been sent yet (decision 74).
+//! Reserves request memory for the parts of a response that have not been sent yet
+//! (docs/design/isolation.md).
 //!
 //! hyper buffers about 400 KiB of a response, and keeps the frames after it has dropped the body.
 //! Each frame therefore owns its reservation, which ends when hyper has written or dropped it.

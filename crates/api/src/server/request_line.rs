@@ -7,7 +7,7 @@
 //! [`RequestRewriter`] escapes these characters and moves the end of a long query string to the header
 //! [`REST_OF_QUERY`]. All other bytes pass unchanged. After a chunked body, an upgrade or an HTTP/2
 //! preface, it stops parsing for the rest of the connection.
-//! docs/decisions/0015-request-lines-are-escaped.md explains why it must track whole requests.
+//! docs/design/processes.md explains why it must track whole requests.
 
 use crate::request::form::REST_OF_QUERY;
 

@@ -1,4 +1,5 @@
-//! Column batches: the form in which heads and blocks return series to a query (design decision 78).
+//! Column batches: the form in which heads and blocks return series to a query
+//! (docs/design/queries.md).
 //!
 //! A batch has a few buffers, regardless of its number of series. A series is an integer ID. The batch
 //! omits the labels of the series that the querier already knows.

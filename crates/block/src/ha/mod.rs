@@ -1,7 +1,7 @@
 //! Deduplication of a series that several replicas of an HA pair scrape.
 //!
 //! Live writes, imports and federated queries share one rule: **a replica's sample is stored only
-//! if it fills a gap in the stored samples.** See `docs/decisions/0025-ha-samples-fill-gaps.md`.
+//! if it fills a gap in the stored samples.** See `docs/design/ha-pairs.md`.
 //!
 //! * [`fill_gaps`] applies the rule to a complete series. [`new_samples`] uses it for imports, and
 //!   [`lost_samples`] for samples that return after a loss.

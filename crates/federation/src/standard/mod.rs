@@ -1,5 +1,5 @@
 //! Evaluates a part of a query as standard PromQL in a cluster with another engine: Prometheus, a
-//! Thanos querier, or a Varve cluster that declines `/api/v1/execute` (decision 84).
+//! Thanos querier, or a Varve cluster that declines `/api/v1/execute` (docs/design/federation.md).
 //!
 //! The result must equal a local evaluation of the cluster's samples. Whenever that is in doubt, a
 //! step fails with [`Failure::Unsupported`], and the caller reads the samples instead.

@@ -1,4 +1,4 @@
-//! Separates a fault from the noise between the two servers of an HA pair (decision 95).
+//! Separates a fault from the noise between the two servers of an HA pair (docs/design/tools.md).
 //!
 //! Neither server is systematically higher than the other. A difference is therefore a fault only
 //! if it keeps its direction for longer than chance explains.

@@ -1,4 +1,4 @@
-//! Converts the downsampled blocks of a job to one imported rollup (decision 88).
+//! Converts the downsampled blocks of a job to one imported rollup (docs/design/rollups.md).
 //!
 //! The job omits only the windows that earlier imports of the same source have stored. Queries use an
 //! imported window only where its series has no other data.

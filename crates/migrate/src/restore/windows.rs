@@ -1,7 +1,7 @@
 //! Restores the windows of one rollup, for a period in which the restore point has no raw samples.
 //!
-//! The windows become an imported rollup (decision 88), because rollups that the compactor has built
-//! must not overlap.
+//! The windows become an imported rollup (docs/design/rollups.md), because rollups that the
+//! compactor has built must not overlap.
 
 use varve_block::{BlockEntry, BlockSpec, BlockWriter, Provenance};
 use varve_model::rollup::{Resolution, RollupNeeds};

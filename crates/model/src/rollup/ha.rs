@@ -1,4 +1,4 @@
-//! Chooses one server of an HA pair for each downsampled window (decision 82).
+//! Chooses one server of an HA pair for each downsampled window (docs/design/federation.md).
 //!
 //! The servers scrape at different times, so their sample counts per window alternate. Always
 //! choosing the higher count would yield more samples than either server has.

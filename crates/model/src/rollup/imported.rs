@@ -1,4 +1,5 @@
-//! Adds imported rollups to a series wherever the series has no other data (decision 88).
+//! Adds imported rollups to a series wherever the series has no other data
+//! (docs/design/rollups.md).
 
 use std::collections::{BTreeMap, HashMap};
 use std::mem::take;

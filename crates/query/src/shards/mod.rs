@@ -1,5 +1,6 @@
-//! Sharded queries (design decision 36). The engine decides which parts of a query can be divided
-//! and merges the results. This module decides how many shards a query needs, and runs them.
+//! Sharded queries (docs/design/queries.md). The engine decides which parts of a query can be
+//! divided and merges the results. This module decides how many shards a query needs, and runs
+//! them.
 //!
 //! | File | Purpose |
 //! |---|---|

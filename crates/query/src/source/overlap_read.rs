@@ -1,4 +1,4 @@
-//! One read for several overlapping selections (design decision 35).
+//! One read for several overlapping selections (docs/design/queries.md).
 //!
 //! A selection that another one contains is not fetched. The responses for the others are merged by
 //! series, so that all selectors see the same samples, whenever each response was created.

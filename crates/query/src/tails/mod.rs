@@ -1,4 +1,5 @@
-//! Finds the series whose rollups may omit samples at the start of a range (decision 79).
+//! Finds the series whose rollups may omit samples at the start of a range
+//! (docs/design/rollups.md).
 //!
 //! A range such as `[2h30s]` starts with the last seconds of a rollup window, which are its *tail*.
 //! A tail with several kept samples is *dense*, and the series needs raw samples for that window.

@@ -1,4 +1,5 @@
-//! Keeps a part of the process's CPU time free for the tenants that use little (decision 64).
+//! Keeps a part of the process's CPU time free for the tenants that use little
+//! (docs/design/isolation.md).
 //!
 //! The kernel divides CPU time among threads, not tenants, and it stops all threads of a container
 //! that has used its quota. While the process is overloaded, the work of its heaviest tenants

@@ -1,5 +1,5 @@
 //! The memory of the process: its limit, its division among the roles, and the pool that enforces
-//! the division (decision 61).
+//! the division (docs/design/isolation.md).
 
 mod lease;
 mod limit;

@@ -1,5 +1,5 @@
 //! Distributed tracing: spans, the current span of a task, and propagation between processes. See
-//! docs/decisions/0043-tracing-and-profiling.md.
+//! docs/design/processes.md.
 //!
 //! Only an HTTP request starts a trace. All other spans exist only within a sampled trace, so
 //! background work creates none. Until [`install`] is called, every function here returns after one

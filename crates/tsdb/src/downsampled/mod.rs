@@ -1,4 +1,5 @@
-//! Converts Thanos' downsampled chunks to rollups, for federation and imports (decision 82).
+//! Converts Thanos' downsampled chunks to rollups, for federation and imports
+//! (docs/design/federation.md).
 //!
 //! Thanos stores five aggregates per window, but none of the samples that a rollup keeps. These
 //! samples are estimated from the aggregates, and the aggregates become the rollup's columns.

@@ -1,5 +1,5 @@
 //! Hands the state of a tenant's series from the earlier heads to a replica, after a split or a move
-//! (`docs/decisions/0072-series-state-is-handed-over.md`).
+//! (`docs/design/series-memory.md`).
 //!
 //! Every replica runs one handover per tenant and process, so the result needs no log entry and
 //! survives a leader change or a restart. A leader runs another handover after a [`merge`], and every

@@ -1,5 +1,5 @@
 //! Frees the memory of ended series when a node needs it, by shipping their partition early
-//! (decision 94).
+//! (docs/design/series-memory.md).
 //!
 //! The shipment is released as soon as the active series have newer samples, so only the ended series
 //! leave the head.

@@ -1,4 +1,5 @@
-//! Keeps the series of every replica within its node's `ingester.max_series_memory` (decision 61).
+//! Keeps the series of every replica within its node's `ingester.max_series_memory`
+//! (docs/design/isolation.md).
 //!
 //! A follower must apply all entries, so the leader decides for all replicas. Each ingester reports
 //! its limit and the size of its replicas to its peers. For the groups that both nodes host, a leader

@@ -1,5 +1,5 @@
 //! The read requests of this process: the running requests, the slowest recent requests, the recent
-//! load, and the slow-query log (design decision 44).
+//! load, and the slow-query log (docs/design/isolation.md).
 
 mod load;
 mod request;

@@ -1,4 +1,5 @@
-//! Finds the metrics that have existed for a period without a read, and that no rule needs (decision 97).
+//! Finds the metrics that have existed for a period without a read, and that no rule needs
+//! (docs/design/tools.md).
 
 mod age;
 mod needed;

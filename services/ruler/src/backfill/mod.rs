@@ -6,7 +6,7 @@
 //!
 //! A rule is evaluated over many slots at once, so it cannot wait for other rules slot by slot.
 //! Instead, the rules are divided into *stages*, and a stage starts when the results of the earlier
-//! stages are stored. See `docs/decisions/0059-backfills-write-blocks.md`.
+//! stages are stored. See `docs/design/rules.md`.
 
 mod alerts;
 mod buffer;

@@ -3,7 +3,7 @@
 //! Prometheus writes five series about each scrape, even if the scrape fails, and ends them with stale
 //! markers. A hole in one of them is therefore a loss. The series of different targets use different
 //! queues, so the holes also show the loss of one queue. The sender table determines up to which time
-//! the stored series are searched. `docs/decisions/0093-gaps-are-holes-in-scrape-reports.md` gives the
+//! the stored series are searched. `docs/design/ha-pairs.md` gives the
 //! reasons.
 
 mod holes;

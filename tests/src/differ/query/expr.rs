@@ -31,7 +31,7 @@ impl Generator {
             5 => {
                 let inner = self.vector(depth - 1, metric_kind);
                 // Inside an aggregation parameter, Prometheus does not unwrap the parentheses in
-                // `timestamp((x))` (docs/decisions/0006-query-result-equality.md).
+                // `timestamp((x))` (docs/design/queries.md).
                 match self.at_disabled && self.single_time_modifier {
                     true => inner,
                     false => Fragment::atom(format!("({})", inner.text)),
@@ -102,7 +102,7 @@ impl Generator {
     /// Generates a scalar without `@` modifiers, for use as an aggregation parameter.
     ///
     /// In that position, Prometheus does not keep the evaluation time fixed at the `@` timestamp,
-    /// but advances it with each step (docs/decisions/0006-query-result-equality.md).
+    /// but advances it with each step (docs/design/queries.md).
     fn scalar_without_at(&mut self, depth: u32) -> String {
         let before = std::mem::replace(&mut self.at_disabled, true);
         let text = self.scalar(depth).text;

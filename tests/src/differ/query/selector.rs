@@ -141,7 +141,7 @@ impl Generator {
         let step = if self.random.percent(80) { self.subquery_step() } else { String::new() };
         let text = format!("{}[{}:{step}]", inner.parenthesized(), self.range());
         let modifiers = self.add_modifiers(String::new(), None);
-        // Prometheus can misplace `@` below a negative offset (decision 6).
+        // Prometheus can misplace `@` below a negative offset (docs/design/queries.md).
         let sign = if text.contains('@') { "" } else { "-" };
         text + &modifiers.replace("offset -", &format!("offset {sign}"))
     }

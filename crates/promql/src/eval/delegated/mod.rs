@@ -1,4 +1,5 @@
-//! Evaluation of a query whose series belong to several clusters or tenants (decision 80).
+//! Evaluation of a query whose series belong to several clusters or tenants
+//! (docs/design/federation.md).
 //!
 //! The plan is divided into parts. All parts are requested at once, so a query needs one round trip
 //! to each member. The remaining operators then use the merged results as their input.

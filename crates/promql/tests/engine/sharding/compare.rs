@@ -46,7 +46,7 @@ fn points(value: &QueryValue) -> Vec<Point> {
     all
 }
 
-/// Returns whether two numbers are equal under decision 6.
+/// Returns whether two numbers are equal by the rules in docs/design/queries.md.
 fn is_close(a: f64, b: f64) -> bool {
     a == b || (a.is_nan() && b.is_nan()) || (a - b).abs() <= 1e-12 * a.abs().min(b.abs())
 }

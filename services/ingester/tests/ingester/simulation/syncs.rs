@@ -1,8 +1,7 @@
 //! Checks that every sync is necessary: with the syncs of one call site disabled, some seed must
 //! detect data loss.
 //!
-//! The call sites are listed in docs/decisions/0008. The WAL's syncs are also tested in
-//! `crates/wal`, with shorter runs.
+//! The WAL's syncs are also tested in `crates/wal`, with shorter runs.
 
 use varve_disk::SyncCall;
 
